@@ -220,14 +220,14 @@ def test_an_object_of_no_known_type_cannot_be_sent() -> None:
 
 
 def test_a_message_beyond_the_limit_is_refused_with_its_size() -> None:
-    with pytest.raises(TooLarge, match=f"the limit is {MESSAGE_SIZE_MAX}"):
+    with pytest.raises(TooLarge, match=f"at most {MESSAGE_SIZE_MAX}"):
         FrameBuilder().add("k", "t", "s", 1, 0, 0, 0, bytes(MESSAGE_SIZE_MAX))
 
 
 def test_bulk_counts_toward_the_limit() -> None:
     batch = FrameBuilder()
 
-    with pytest.raises(TooLarge, match=f"the limit is {MESSAGE_SIZE_MAX}"):
+    with pytest.raises(TooLarge, match=f"at most {MESSAGE_SIZE_MAX}"):
         batch.add("k", "t", "s", 1, 0, 0, 0, b"", None, (bytes(MESSAGE_SIZE_MAX // 2), bytes(MESSAGE_SIZE_MAX // 2)))
     assert (batch.letters, batch.blobs, batch.size, batch.names) == ([], [], 0, {})
 
@@ -327,7 +327,7 @@ def test_too_few_or_too_many_pieces_are_refused_by_number(blobs: tuple[bytes, ..
 
 @pytest.mark.parametrize("bad", ["text", bytearray(b"x"), memoryview(b"x"), None, 7])
 def test_bulk_that_is_no_bytes_is_refused_with_its_field(bad: Any) -> None:
-    with pytest.raises(TypeError, match=rf"Image\.mask is Bulk, so it must be bytes, not {type(bad).__name__}"):
+    with pytest.raises(TypeError, match=rf"Image\.mask is Bulk, so it is bytes, not {type(bad).__name__}"):
         split(Image(name="a", pixels=b"", mask=bad))
 
 

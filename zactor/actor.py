@@ -605,7 +605,7 @@ class Actor:
                 return cell.kernel.waits.by_cron(cell, interval, message)
             span_ns = to_ns(interval)
             if span_ns <= 0:
-                raise ValueError(f"the interval of self.every must be greater than 0, not {interval!r}")
+                raise ValueError(f"every takes an interval above 0, not {interval!r}")
             if cell.durable is not None:
                 return cell.durable.transaction().timers.every(span_ns, message)
             return cell.kernel.waits.every(cell, span_ns, message)

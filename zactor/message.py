@@ -85,16 +85,16 @@ KEY_SIZE_MAX = 200
 def check_key(node: str, key: str) -> None:
     """Raise `InvalidKey` unless `key` is a text of 1 to 200 bytes, which can name an entity of `node`."""
     if not isinstance(key, str):
-        raise InvalidKey(f"a key of {node} must be a string, not a {type(key).__name__}: write str(key)")
+        raise InvalidKey(f"a key of {node} is a text, not a {type(key).__name__}: write str(key)")
     if not key:
         raise InvalidKey(f"the key of an entity of {node} is empty; write {node}:KEY")
     try:
         size = len(key) if key.isascii() else len(key.encode())
     except UnicodeEncodeError:
-        raise InvalidKey(f"the key {key[:40]!r} of {node} is not valid Unicode; decode it as UTF-8") from None
+        raise InvalidKey(f"the key {key[:40]!r} of {node} is no valid Unicode; decode it as UTF-8") from None
     if size > KEY_SIZE_MAX:
         found = f"{key[:40]!r}... of {node} has {size:,} bytes"
-        raise InvalidKey(f"the key {found}, but at most {KEY_SIZE_MAX} are allowed: use a hash of it")
+        raise InvalidKey(f"the key {found}, and at most {KEY_SIZE_MAX} are allowed: use a hash of it")
 
 
 class Keyed(Ref[M_contra]):
@@ -436,9 +436,7 @@ def is_of_method(kind: Any) -> bool:
 def name_of_ref(ref: Any) -> str:
     """Return the name of the actor behind a ref. Raises TypeError for a class, which may have a setting `name`."""
     if isinstance(ref, type):
-        raise TypeError(
-            f'{ref.__name__} is a class, not an address; pass the name of its node, as in ask("counter", ...)'
-        )
+        raise TypeError(f'{ref.__name__} is a class, and no address; name its node, as in ask("counter", ...)')
     return str(ref.name)
 
 

@@ -141,7 +141,7 @@ def changed_rows(table: Table[K, Any], dumps: Callable[[Any], bytes] = dumps) ->
             encoded_key = encoded(key) if key.__class__ is int else dumps(key)  # a fast path, with the same bytes
         content = encoded(value) if value.__class__ is bytes else dumps(value)
         if (size := len(encoded_key) + len(content)) > ROW_SIZE_MAX:
-            raise TooLarge(f"the row {key!r:.60} has {size:,} bytes, but the limit is {ROW_SIZE_MAX:,}: split it")
+            raise TooLarge(f"the row {key!r:.60} has {size:,} bytes, and at most {ROW_SIZE_MAX:,} are kept: split it")
         if content != before:
             changed[key] = number, encoded_key, content
     return changed

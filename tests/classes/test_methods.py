@@ -407,11 +407,11 @@ def test_what_is_given_in_place_of_a_message_or_a_node_gets_its_fix(virtual: Sta
 
     with pytest.raises(TypeError, match=r"call it to make a message: Clumsy.plan\(...\)"):
         virtual.ask(one, kind)
-    with pytest.raises(TypeError, match="Clumsy is a class, not an address"):
+    with pytest.raises(TypeError, match="Clumsy is a class, and no address"):
         virtual.ask(Clumsy, kind())
     with pytest.raises(ActorFailed, match=r"self.plan is the function; its message is Clumsy.plan\(...\)"):
         virtual.ask(one, kind())
-    with pytest.raises(ActorFailed, match="is not a message; to make a message"):
+    with pytest.raises(ActorFailed, match="is no message; make one by a call"):
         virtual.ask(other, Clumsy.pass_on(one))
 
 

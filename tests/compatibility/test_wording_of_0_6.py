@@ -1,4 +1,4 @@
-"""Recordings of version 0.6.0 replay, although zactor has reworded its errors. A change by the user still differs."""
+"""Runs and recordings of 0.6.0 replay, although zactor has reworded its errors. A change by the user still differs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import sys
 
 import pytest
 
-from tests.support.older import python_with
+from tests.compatibility.upgraded import Installation
+from tests.live.running import eventually
+from tests.support.older import ROOT, python_with
 
 pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.platform]
 
@@ -40,13 +42,24 @@ class Trip(Workflow):
     async def run(self, message: Do) -> int:
         raise Refused("sold out")
 
+class Tour(Workflow):
+    carts: Keyed[Do]
+    shelf: Ref[Do]
+
+    async def run(self, message: Do) -> int:
+        self.tell(self.shelf, message)  # the shelf parks the message with the text of its error
+        return await self.ask(self.carts["k" * 5000], message)  # the invalid key parks the run
+
 class Users(Workload):
+    tours: Keyed[Do]
     desk: Ref[Do]
     trips: Keyed[Do]
     shelf: Ref[Do]
     carts: Keyed[Do]
 
     async def run(self) -> None:
+        self.tell(self.tours["a"], Do(what="go"))
+        await self.sleep(0.5)
         trip = self.trips["a"]
         asks = [(self.desk, Do(what="buy")), (self.desk, Do(what="misuse"))]  # the misuse ends the simulation
         asks = [(self.shelf, Do(what="put")), (self.carts["a"], Do(what="put")), *asks]
@@ -61,11 +74,12 @@ name: old
 nodes:
   desk: {kind: ./shop.py:Desk}
   trips: {kind: ./shop.py:Trip, shards: 1}
+  tours: {kind: ./shop.py:Tour, shards: 1, links: {carts: carts, shelf: shelf}}
   shelf: {kind: ./shop.py:Shelf}
   carts: {kind: ./shop.py:Cart, shards: 1}
 sim:
   workload: ./shop.py:Users
-  links: {desk: desk, trips: trips, shelf: shelf, carts: carts}
+  links: {desk: desk, trips: trips, tours: tours, shelf: shelf, carts: carts}
   clients: 1
   for: 3s
   heal: 1s
@@ -96,9 +110,10 @@ def zactor(folder, source, *words):
         ("trips:a", "that was found has been erased"),
         ("shelf", "are kept: split it"),
         ("carts:a", "are kept: split it"),
+        ("tours:a", "are allowed: use a hash of it"),
     ],
 )
-def test_an_error_that_zactor_has_reworded_is_as_recorded(recorded, node, old_words):
+def test_an_error_of_zactor_is_as_recorded(recorded, node, old_words):
     assert old_words in zactor(recorded, SHOP, "logs").stdout
 
     done = zactor(recorded, SHOP, "replay", node)
@@ -121,3 +136,71 @@ def test_a_change_by_the_user_differs(recorded, node, old, new, shown):
     done = zactor(recorded, SHOP.replace(old, new), "replay", node)
 
     assert (done.returncode, shown in done.stdout) == (4, True), done
+
+
+CATCHER = """
+import collections
+import numpy
+from zactor import Actor, Cron, Keyed, Message, Secret, Workflow
+
+class Begin(Message[None]):
+    pass
+
+class Finish(Message[None]):
+    pass
+
+def note(text: str) -> str:
+    return text
+
+class Catcher(Workflow):
+    others: Keyed[Begin]
+
+    async def run(self, message: Begin) -> None:
+        class Local(Message[None]):
+            pass
+
+        for call in (
+            lambda: self.others["k" * 5000],
+            lambda: self.others[1.5],
+            lambda: self.others["\\ud800"],
+            lambda: self.tell(self.ref, 1),
+            lambda: self.step(note, "", retries=-1),
+            lambda: self.sleep("soon"),
+            lambda: self.receive(int),
+            lambda: self.continue_as_new(Finish()),
+            lambda: self.spawn(Actor),
+            lambda: self.emit(self),
+            lambda: self.emit("\\ud800"),
+            lambda: self.emit(Local()),
+            lambda: self.emit(collections.defaultdict(lambda: 1)),
+            lambda: self.emit(numpy.array([None])),
+            lambda: Cron(5),
+            lambda: Cron("*/90 * * * *"),
+            lambda: Secret(5),
+        ):
+            try:
+                call()
+            except Exception as error:
+                self.log.info("caught", text=await self.step(note, str(error)))
+        self.log.info("waiting")
+        await self.receive(Finish)
+        self.log.info("finished")
+"""
+
+
+def test_a_waiting_run_that_gave_the_texts_of_errors_to_steps_finishes(tmp_path_factory):
+    topology = "name: catch\nnodes:\n  runs: {kind: ./catcher.py:Catcher, shards: 1, links: {others: runs}}\n"
+    with Installation("0.6.0", topology, tmp_path_factory) as installation:
+        command = installation.zactor
+        (installation.place.folder / "catcher.py").write_text(CATCHER)
+        command("up -d mixed.yaml --timeout 60s")
+        command("send runs:a Begin")
+        eventually(lambda: command("logs --event waiting").out)
+        assert len(command("logs --event caught").out.splitlines()) == CATCHER.count("  lambda: ")
+        command("down")
+
+        installation.install(ROOT)
+        command("up -d mixed.yaml --timeout 60s")
+        command("send runs:a Finish")
+
+        eventually(lambda: command("logs --event finished").out)

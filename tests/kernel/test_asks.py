@@ -518,7 +518,7 @@ def test_an_answer_that_is_too_large_to_travel_fails_its_asker() -> None:
     virtual, _, back, outside = two("remote")
     before = server_of(back)
 
-    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* limit .* {BULK_BYTES_MAX:,}"):
+    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* at most {BULK_BYTES_MAX:,}"):
         virtual.result(outside.ask(outside.to("server"), Fill(size=BULK_BYTES_MAX + 1)))
 
     assert len(virtual.result(outside.ask(outside.to("server"), Fill(size=MESSAGE_SIZE_MAX // 2)))) > 4_000_000

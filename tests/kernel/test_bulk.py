@@ -234,9 +234,9 @@ def test_bulk_that_is_no_bytes_is_refused_where_it_is_sent() -> None:
 
     wrong: tuple[Any, ...] = ("text", bytearray(b"x"), None)
     for bad in wrong:
-        with pytest.raises(TypeError, match=r"Chunk\.body is Bulk, so it must be bytes, not "):
+        with pytest.raises(TypeError, match=r"Chunk\.body is Bulk, so it is bytes, not "):
             outside.say("store", Chunk(number=1, body=bad))
-        with pytest.raises(TypeError, match=r"Chunk\.body is Bulk, so it must be bytes, not "):
+        with pytest.raises(TypeError, match=r"Chunk\.body is Bulk, so it is bytes, not "):
             outside.ask(outside.to("store"), Chunk(number=1, body=bad))
     outside.say("store", Chunk(number=2, body=b"good"))
     virtual.run()
@@ -262,9 +262,7 @@ def test_bulk_over_a_long_way_is_not_bound_by_the_window_of_a_short_one(monkeypa
 def test_an_answer_whose_bulk_is_no_bytes_fails_the_ask_and_nothing_else() -> None:
     virtual, _, _, outside = two("remote")
 
-    with pytest.raises(
-        ActorFailed, match=r"its answer cannot be sent: Part\.body is Bulk, so it must be bytes, not str"
-    ):
+    with pytest.raises(ActorFailed, match=r"its answer cannot be sent: Part\.body is Bulk, so it is bytes, not str"):
         virtual.result(outside.ask(outside.to("store"), Bad()))
 
     assert virtual.result(outside.ask(outside.to("store"), Small(number=3))) == 3
@@ -273,9 +271,9 @@ def test_an_answer_whose_bulk_is_no_bytes_fails_the_ask_and_nothing_else() -> No
 def test_bulk_beyond_the_limit_of_a_message_is_too_large() -> None:
     virtual, front, back, outside = two("remote")
 
-    with pytest.raises(TooLarge, match=f"limit .* {BULK_BYTES_MAX:,}"):
+    with pytest.raises(TooLarge, match=f"at most {BULK_BYTES_MAX:,}"):
         outside.say("store", Image(name="a", pixels=bytes(BULK_BYTES_MAX), mask=b"x"))
-    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* the limit is {MESSAGE_SIZE_MAX}"):
+    with pytest.raises(TooLarge, match=f"its answer cannot be sent: .* at most {MESSAGE_SIZE_MAX}"):
         virtual.result(outside.ask(outside.to("store"), Text(size=MESSAGE_SIZE_MAX)))
 
     assert got(back) == []

@@ -89,7 +89,7 @@ def test_one_message_waits_for_a_slow_actor_and_cancel_takes_it_away(others):
 
 @pytest.mark.parametrize("interval", [0, -1, timedelta(0)])
 def test_an_interval_of_nothing_is_refused(interval):
-    with pytest.raises(ValueError, match="greater than 0"):
+    with pytest.raises(ValueError, match="above 0"):
         started()[1].every(interval, Tick())
 
 

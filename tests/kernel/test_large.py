@@ -255,7 +255,7 @@ def test_above_the_limit_the_sender_gets_too_large_before_anything_is_copied(sha
     ask(virtual, outside, "keeper", Nested())  # opens the fast path
     endless = np.broadcast_to(np.int32(1), (1 << 24, 1 << 24))
 
-    with pytest.raises(TooLarge, match=r"1,125,899,906,842,624 bytes, but the limit .* is 1,073,741,824 \(1 GiB\)"):
+    with pytest.raises(TooLarge, match=r"1,125,899,906,842,624 bytes; at most 1,073,741,824 \(1 GiB\)"):
         outside.say("keeper", SHAPES[shape](endless))
 
     assert len(got(back)) == 1
@@ -275,7 +275,7 @@ def test_the_limit_is_for_all_arrays_and_bulk_together() -> None:
 def test_a_body_keeps_its_limit_beside_large_arrays() -> None:
     virtual, _, _, outside = pair()
 
-    with pytest.raises(TooLarge, match=r"the limit is 8[0-9]{6}, plus 1 GiB for arrays"):
+    with pytest.raises(TooLarge, match=r"at most 8[0-9]{6} .*, besides 1 GiB of arrays"):
         outside.say("keeper", Nested(several=[array_of(LARGE)], anything=bytes(LARGE)))
 
     assert_at_rest(virtual)
@@ -643,7 +643,7 @@ def test_an_item_of_a_stream_keeps_its_limit(virtual: Stage) -> None:
     virtual.add("table", Table, process="back")
     virtual.allow_failures()
 
-    with pytest.raises(ActorFailed, match="TooLarge: an array has 9437208 bytes, but the limit is 8388608"):
+    with pytest.raises(ActorFailed, match="TooLarge: an array has 9437208 bytes; at most 8388608"):
         list(virtual.stream("table", Rows(size=LARGE)))
 
 

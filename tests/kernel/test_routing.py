@@ -96,7 +96,7 @@ def test_a_bundle_is_refused_without_the_platform():
 
 @pytest.mark.parametrize("slot", ["", "-1", "\N{ARABIC-INDIC DIGIT ONE}", "1" * 20])
 def test_the_address_of_a_shard_needs_a_plain_number(slot):
-    with pytest.raises(UserError, match="is not a valid address"):
+    with pytest.raises(UserError, match="is no address"):
         parse_address(f"carts#{slot}")
 
 

@@ -167,7 +167,7 @@ def test_a_message_for_an_absent_subscriber_is_a_dead_letter_until_the_book_drop
         ("sensor", Topic("readings"), Emit(), "has no topic 'readings' for Emit$"),
         ("anything", Topic("news"), 5, "has no topic 'news' for int$"),
         ("anything", Topic("news"), Opaque(name="a", body=Raw(b"1")), "has no topic 'news' for Opaque$"),
-        ("anything", Topic("news"), Emit(then_tell="x" * (8 << 20)), "bytes; the limit is"),
+        ("anything", Topic("news"), Emit(then_tell="x" * (8 << 20)), "are published"),
         ("child", Topic("news"), Emit(), "only nodes can publish"),
     ],
 )

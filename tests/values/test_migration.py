@@ -98,7 +98,7 @@ def test_a_value_keeps_its_meaning(form: str, change: str) -> None:
 @FORMS
 @pytest.mark.parametrize("change", REFUSED)
 def test_a_change_that_would_lose_a_value_is_refused(form: str, change: str) -> None:
-    with pytest.raises(ValueError, match=r"is stored|in stored data|was kept without|has no value for the field"):
+    with pytest.raises(ValueError, match=r"is stored|in stored data|was kept without"):
         migrated(form, *REFUSED[change])
 
 

@@ -134,7 +134,7 @@ def test_a_message_that_cannot_change_is_shared_and_not_prepared() -> None:
 def test_a_durable_actor_sends_only_what_can_be_read() -> None:
     ground = Ground()
 
-    with pytest.raises(ActorFailed, match=r"Do\.code: Expected str, got int: use a value of the declared type"):
+    with pytest.raises(ActorFailed, match=r"Do\.code: Expected str, got int: give it a value of its type"):
         ground.ask("self.after(1, Do(code=5))")
 
 
@@ -182,7 +182,7 @@ def test_a_replay_writes_blanked_secret_bytes_as_they_were_recorded() -> None:
 
 REFUSED = {
     "datetime": ("datetime(2026, 3, 2, tzinfo=Odd())", "has no name: use zoneinfo"),
-    "Money": ("local()", "cannot be imported by its name"),
+    "Money": ("local()", "would not be found again"),
     "Held": ("Held(Connection())", r"Held\.thing: a Connection cannot be"),
     "Any": ("ring", "contains itself"),
 }

@@ -104,7 +104,7 @@ class Cron(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if not isinstance(self.line, str) or not isinstance(self.zone, str):
-            raise TypeError(f"the schedule and the time zone of a Cron must be strings, {_EXAMPLE}")
+            raise TypeError(f"Cron takes a line and the name of a zone as texts, {_EXAMPLE}")
         try:
             _is_for_all_hours(self.line)
             _zone(self.zone)
@@ -267,9 +267,7 @@ def _check_strides(line: str) -> None:
             if int(stride) > size:
                 cause = f"has /{stride:.12} for the {name}, which begins again after {size}"
                 fix = f"give `every` a timedelta for such an interval, or name the times, {_EXAMPLE}"
-                raise ValueError(
-                    f"the cron line {line!r:.80} {cause}, so the line cannot fire at the interval that you wrote; {fix}"
-                )
+                raise ValueError(f"the cron line {line!r:.80} {cause}; {fix}")
 
 
 @functools.lru_cache(maxsize=1024)

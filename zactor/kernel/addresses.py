@@ -162,7 +162,7 @@ def parse_address(name: str) -> tuple[str, str, int]:
         return node, key, slot_of(key)
     node, sign, number = name.partition("#")
     if sign and not (number.isascii() and number.isdecimal() and len(number) < 20):
-        raise UserError(f"{name!r} is not a valid address; to address an entity, write {node}:KEY")
+        raise UserError(f"{name!r} is no address; an entity is written {node}:KEY")
     return node, "", int(number or 0) % SLOTS
 
 

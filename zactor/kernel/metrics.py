@@ -49,14 +49,14 @@ class Measures:
     def count(self, name: str, by: float) -> None:
         """Add to a counter. Raises ValueError."""
         if not 0 <= by < math.inf:
-            raise ValueError(f"cannot add {by} to the counter {name!r}: expected a finite number of 0 or more")
+            raise ValueError(f"the counter {name!r} cannot grow by {by}: expected 0 or more")
         if name in self._counts or self._admit(name, len(self._counts)):
             self._counts[name] = self._counts.get(name, 0.0) + float(by)
 
     def observe(self, name: str, value: float) -> None:
         """Add a value to a histogram. Raises ValueError."""
         if not math.isfinite(value):
-            raise ValueError(f"cannot record {value} in the histogram {name!r}: expected a finite number")
+            raise ValueError(f"{name!r} cannot observe {value}: expected a finite number")
         if name not in self._sums:
             if not self._admit(name, len(self._sums)):
                 return
@@ -91,8 +91,7 @@ class Measures:
         """Return whether a new name fits beside `count` others, or else count the call. Raises ValueError."""
         if _NAME.fullmatch(name) is None:
             raise ValueError(
-                f"{name!r} is not a valid name for a metric: a name begins with a letter, and has at most 64 letters, "
-                "digits, underscores and dots"
+                f"{name!r} is no name for a measure: use up to 64 letters, digits, _ and ., a letter first"
             )
         # No error: a replay that begins at a checkpoint has other names, and would not raise it.
         if count >= NAMES_MAX:

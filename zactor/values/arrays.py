@@ -38,9 +38,7 @@ def header_of(array: Any, own: type | None = None) -> dict[str, Any]:
     if is_tensor(array) if own is None else is_tensor_type(own):
         if not is_tensor(array):
             call = "torch.from_numpy(...)" if is_array(array) else "torch.tensor(...)"
-            raise Unkeepable(
-                f"a {type(array).__name__} is not a torch.Tensor: {way_for(type(array)) or f'write {call}'}"
-            )
+            raise Unkeepable(f"a {type(array).__name__} is no torch.Tensor: {way_for(type(array)) or f'write {call}'}")
         if because := tensors.objection(array):
             raise Unkeepable(because)
         return tensors.header_of(array)
@@ -48,11 +46,11 @@ def header_of(array: Any, own: type | None = None) -> dict[str, Any]:
         more = ", and send its mask beside it" if is_array(array) and hasattr(array, "mask") else ""
         if is_tensor(array):
             more = ", or declare a torch.Tensor"
-        raise Unkeepable(f"a {type(array).__name__} is not a plain numpy.ndarray: write numpy.asarray(...){more}")
+        raise Unkeepable(f"a {type(array).__name__} is no plain numpy.ndarray: write numpy.asarray(...){more}")
     if array.dtype.hasobject:
-        raise Unkeepable("an array of objects cannot be sent or stored: use .astype(...) or .tolist()")
+        raise Unkeepable("an array of objects has no bytes to send or keep: use .astype(...) or .tolist()")
     if array.dtype.metadata is not None or (dtype := _description(array.dtype)) is None:
-        raise Unkeepable(f"the dtype {array.dtype} cannot be serialized without loss: use .astype(...) or .view(...)")
+        raise Unkeepable(f"the dtype {array.dtype} would not come back: use .astype(...) or .view(...)")
     return {"dtype": dtype, "shape": array.shape}
 
 
@@ -91,10 +89,10 @@ def array_of(header: Any, content: Any, *, as_tensor: bool = False) -> Any:
         dtype = header["dtype"] if as_tensor else _dtype(header["dtype"])
         shape = tuple(header["shape"])
     except (LookupError, TypeError, ValueError, SyntaxError) as problem:
-        raise ValueError(f"an array has an invalid dtype or shape: {problem}") from None
+        raise ValueError(f"an array has a dtype and a shape as numpy knows them: {problem}") from None
     is_bytes = isinstance(content, bytes | memoryview)
     if not is_bytes or len(shape) > 64 or not all(n.__class__ is int and n >= 0 for n in shape):
-        raise ValueError("invalid array: its data must be bytes, and its shape must be non-negative integers")
+        raise ValueError("an array has bytes, and a shape of whole numbers from 0 on")
     if not as_tensor:
         return _ndarray_of(dtype, shape, content)
     tensor = tensors.tensor_of(dtype, shape, content)
@@ -109,7 +107,7 @@ def _ndarray_of(dtype: Any, shape: tuple[int, ...], content: Any) -> Any:
     if dtype.hasobject or dtype.shape:
         raise ValueError(f"an array cannot have the dtype {dtype}")
     if (size := math.prod(shape) * dtype.itemsize) != len(content):
-        raise ValueError(f"an array of {dtype} with the shape {shape} needs {size} bytes, but got {len(content)}")
+        raise ValueError(f"an array of {dtype} with the shape {shape} has {size} bytes, and {len(content)} came")
     if content.__class__ is memoryview:  # numpy would hold the view's object instead, which is writeable
         content = np.frombuffer(content.toreadonly(), np.uint8)
     return np.ndarray(shape, dtype, content)
@@ -200,21 +198,21 @@ def _from_lists(annotation: Any, plain: Any) -> Any:
         array = np.array(plain, dtype=object)  # only for the checks: else numpy would turn `[1, "a"]` into texts
         kinds = set(map(type, array.flat))
         if not _SCALARS.issuperset(kinds) or (str in kinds and len(kinds) > 1):
-            raise ValueError("the nested lists must have equal lengths, and contain only numbers or only strings")
+            raise ValueError("its lists have equal lengths, and only numbers or only texts")
         if str in kinds and array.size * max(map(len, array.flat)) > _TEXT_LENGTH_MAX:
-            raise ValueError("the strings in the array are too long")
+            raise ValueError("its texts are too long")
         array = np.array(plain)
         if dtype is not None and array.size and array.dtype.kind not in _NUMBERS.get(dtype.kind, "U"):
-            raise ValueError(f"the items cannot be converted to {dtype}")
+            raise ValueError(f"its items are no {dtype}")
         if dtype is not None:
             given = array
             with np.errstate(over="raise"):
                 array = given.astype(dtype)
             if dtype.kind in "iu" and not np.array_equal(array, given):
-                raise ValueError(f"a number is out of range for {dtype}")
+                raise ValueError(f"a number is beyond {dtype}")
         return received(array)
     except (ValueError, TypeError, ArithmeticError) as problem:
-        raise ValueError(f"invalid array: {problem}") from None
+        raise ValueError(f"this is no array: {problem}") from None
 
 
 _SCALARS = frozenset((bool, int, float, str))

@@ -56,10 +56,7 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
         if len(body) > ARRAY_BYTES_MAX:
             found = f"a {type(value).__name__} with {nested.count:,} arrays has {len(body):,} bytes in its body"
             fix = "join the arrays into one, by numpy.stack or numpy.concatenate, or by torch.stack or torch.cat"
-            raise TooLarge(
-                f"{found}, but the limit is {ARRAY_BYTES_MAX:,}. Each array in a message adds some overhead, so send "
-                f"fewer arrays: {fix}"
-            )
+            raise TooLarge(f"{found}, of at most {ARRAY_BYTES_MAX:,}, since each array has a header there: {fix}")
     if nested.size:
         pieces = (*pieces, nested)  # always the last piece: `put_together` looks there
     if not pieces:
@@ -68,7 +65,7 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
     gaps_max = ALIGNMENT * max(0, len(nested.arrays) - 1)  # the gaps between arrays do not count
     if size > BULK_BYTES_MAX + gaps_max and not stays_here:
         found = f"the arrays and Bulk of a {type(value).__name__} have {size:,} bytes"
-        raise TooLarge(f"{found}, but the limit for one message is {BULK_BYTES_MAX:,} (1 GiB): send them in slices")
+        raise TooLarge(f"{found}; at most {BULK_BYTES_MAX:,} (1 GiB) travel in one message: send them in slices")
     return msgspec.Raw(encoded(body)), pieces
 
 
@@ -95,7 +92,7 @@ def split(value: Any, known_as: Any = None) -> tuple[Any, tuple[bytes, ...]]:
         return body, ()
     for piece in pieces:
         if isinstance(piece, ArrayPiece) and piece.size > ARRAY_BYTES_MAX:
-            raise TooLarge(f"an array has {piece.size} bytes, but the limit is {ARRAY_BYTES_MAX}: send it in slices")
+            raise TooLarge(f"an array has {piece.size} bytes; at most {ARRAY_BYTES_MAX} travel here: send it in slices")
     return body, copied_pieces(pieces)
 
 
@@ -184,7 +181,7 @@ def _fields_apart(value: Any, known_as: Any) -> tuple[Any, tuple[Piece, ...]]:
     blobs = tuple(getattr(value, name) for name in fields)
     for name, blob in zip(fields, blobs, strict=True):
         if blob.__class__ is not bytes:
-            raise TypeError(f"{kind.__name__}.{name} is Bulk, so it must be bytes, not {type(blob).__name__}")
+            raise TypeError(f"{kind.__name__}.{name} is Bulk, so it is bytes, not {type(blob).__name__}")
     return packed(changed(value, dict.fromkeys(fields, b"")), kind), blobs
 
 

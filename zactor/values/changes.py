@@ -444,7 +444,7 @@ class _GoneField:
             _, item = self.values[id(value)]
             return item
         if self.hidden is None:
-            raise AttributeError(f"the stored {kind.__name__} has no attribute {self._name}")
+            raise AttributeError(f"this {kind.__name__} was not stored with {self._name}")
         return self.hidden.__get__(value, kind) if hasattr(self.hidden, "__get__") else self.hidden
 
     def __set__(self, value: Any, item: Any) -> None:

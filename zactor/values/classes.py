@@ -258,10 +258,7 @@ def made(kind: Any, fields: Mapping[str, Any], is_set: Collection[str] | None = 
         elif name in defaults_of(kind):
             values[name] = defaults_of(kind)[name](values)
         elif not may_be_unset(kind, name):
-            raise ValueError(
-                f"the stored {kind.__name__} has no value for the field {name}: if you have added this field, give it "
-                "a default"
-            )
+            raise ValueError(f"{kind.__name__} was kept without {name}: give a new field a default")
     if is_row(kind):
         return tuple.__new__(kind, values.values())
     if is_model(kind):
@@ -407,7 +404,7 @@ def derived(kind: Any, plain: Any) -> Any:
     if base is PurePath:
         return kind(plain)
     if plain.__class__ is not base:
-        raise TypeError(f"cannot convert a {type(plain).__name__} to {kind.__name__}")
+        raise TypeError(f"a {kind.__name__} is no {type(plain).__name__}")
     if base in _TIMES:
         return base.__new__(kind, **{name: getattr(plain, name) for name in _TIMES[base]})
     if base in _FROZEN:

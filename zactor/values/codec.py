@@ -76,4 +76,4 @@ def check_readable(kind: Any, body: bytes, what: str = "") -> None:
                 index -= 1
             attribute, _ = names_of(kind)[index]
             path = f".{attribute}{path[place.end() :]}"
-        raise Unkeepable(f"{what or kind.__name__}{path}: {text}: use a value of the declared type") from None
+        raise Unkeepable(f"{what or kind.__name__}{path}: {text}: give it a value of its type") from None

@@ -636,7 +636,7 @@ def _custom(kind: Any, plain: Any) -> Any:
         return value_of(kind, plain, _custom)
     except ValueError:
         if holds_secret(kind):  # the error of pydantic repeats the value
-            raise ValueError("a Secret must be a string: put it in quotes") from None
+            raise ValueError("a Secret is a text: put it in quotes") from None
         raise
 
 

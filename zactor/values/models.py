@@ -237,7 +237,7 @@ def _fields(kind: Any, plain: Any, *, is_trial: bool) -> tuple[dict[str, Any], d
     if kind.__pydantic_root_model__:
         plain = {"root": plain}
     if not isinstance(plain, dict):
-        raise TypeError(f"expected a mapping for {kind.__name__}")
+        raise TypeError(f"a {kind.__name__} is a mapping")
     fields = {}
     left = dict(plain)
     former = former_names_of(kind)
@@ -279,7 +279,7 @@ def _value(annotation: Any, plain: Any, is_trial: bool) -> Any:
         for arm in sorted(arms, key=lambda arm: not _suits(resolved(arm), plain)):
             with contextlib.suppress(ValueError, TypeError):
                 return _value(arm, plain, is_trial)
-        raise ValueError("the value matches none of the types of the union")
+        raise ValueError("it has none of its types")
     if is_model(own):
         return _model(own, plain, is_trial=is_trial)
     if is_struct(own) and isinstance(plain, dict):

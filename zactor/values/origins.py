@@ -21,7 +21,7 @@ def module_for_receiver(kind: type, declared: Collection[type]) -> str:
     """Return the module name under which a receiver with the `declared` classes imports `kind`. Raises `Unkeepable`."""
     module = kind.__module__
     if module == "__main__" and all(each.__module__ != module for each in declared):
-        raise Unkeepable(f"other processes cannot import {kind.__name__} from this script: define it in a module")
+        raise Unkeepable(f"only this program knows {kind.__name__}: define it in a module that others import")
     base = next((each for each in kind.__mro__ if each in declared), kind)
     root = _root_of(module)
     roots = list(filter(None, (_root_of(each.__module__) for each in declared)))
@@ -31,9 +31,7 @@ def module_for_receiver(kind: type, declared: Collection[type]) -> str:
         if root.is_relative_to(each) and all(map(str.isidentifier, folders := root.relative_to(each).parts)):
             return ".".join((*folders, module))
     hint = f"move it into {roots[0]}, or into an installed package"
-    raise Unkeepable(
-        f"the process that receives this {base.__name__} cannot import {module}.{kind.__name__} from {root}: {hint}"
-    )
+    raise Unkeepable(f"a receiver of a {base.__name__} cannot import {module}.{kind.__name__} from {root}: {hint}")
 
 
 @functools.lru_cache(maxsize=4096)

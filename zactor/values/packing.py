@@ -180,7 +180,7 @@ class _PackBuilder:
         """
         content = _SentWriter(self._reader).dumps(value)
         if not fits(kind, value):
-            raise Unkeepable(f"a {type(value).__name__} contains a value that does not match its declared type")
+            raise Unkeepable(f"a {type(value).__name__} has a part that is not of its declared type")
         return Ext(DECLARED, content)
 
     def _loose(self, value: Any) -> Any:
@@ -205,7 +205,7 @@ class _PackBuilder:
         try:
             self._reader.part(kind, encoded(value))
         except Exception:
-            raise Unkeepable(f"a {type(value).__name__} is not a {getattr(kind, '__name__', kind)}") from None
+            raise Unkeepable(f"a {type(value).__name__} is no {getattr(kind, '__name__', kind)}") from None
         return value
 
     def _text(self, kind: Any, value: Any) -> Any:

@@ -161,13 +161,13 @@ def simple_of(kind: Any, plain: Any) -> Any:
     own = class_of(kind)
     if own is Ref:
         if not isinstance(plain, str) or len(plain) > NAME_LENGTH_MAX:
-            raise ValueError("invalid Ref: expected the name of an actor")
+            raise ValueError("a ref is the name of an actor")
         return Ref(plain)
     if isinstance(own, type) and issubclass(own, PurePath) and isinstance(plain, str | bytes):
         return own(plain if isinstance(plain, str) else plain.decode(errors="surrogateescape"))
     if own is Secret:
         return secret_of(plain)
-    raise TypeError(f"the type {kind} is not supported in a message, a topology or a command")
+    raise TypeError(f"{kind} is nothing that a message, a topology or a command can hold")
 
 
 # --- msgpack
@@ -238,7 +238,7 @@ def extension(code: int, content: memoryview, inner: Callable[[int, memoryview],
             return dict(plain)
         return msgspec.convert(plain, TYPES[name], builtin_types=(bytes,), dec_hook=simple_of)
     except (KeyError, TypeError) as problem:  # another version's type; a set of lists
-        raise ValueError(f"invalid {name}: {problem}") from None
+        raise ValueError(f"this is no {name}: {problem}") from None
 
 
 _typed = msgspec.msgpack.Decoder(tuple[str, Any], ext_hook=extension).decode

@@ -43,7 +43,7 @@ class Secret:
 
     def __init__(self, text: str) -> None:
         if not isinstance(text, str):
-            raise TypeError(f"the value of a Secret must be a string, not a {type(text).__name__}")
+            raise TypeError(f"a Secret holds a text, not a {type(text).__name__}")
         content = text.encode("utf-8", "surrogatepass")
         padded = content + b"\xff" * (STEP_BYTES - len(content) % STEP_BYTES)  # UTF-8 has no such byte
         self._marked = text if _MARKED.fullmatch(text) else f"{MARK}{padded.hex()}."
@@ -112,7 +112,7 @@ class Secret:
 def secret_of(plain: Any) -> Secret:
     """Convert a text to a `Secret`; a `Secret` stays. Raises ValueError, whose text does not repeat the value."""
     if not isinstance(plain, Secret | str):
-        raise ValueError("a Secret must be a string: put it in quotes")
+        raise ValueError("a Secret is a text: put it in quotes")
     return plain if isinstance(plain, Secret) else Secret(plain)
 
 

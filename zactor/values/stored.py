@@ -114,7 +114,7 @@ def refuse(value: Any) -> Any:
     """Raise `Unkeepable` for a value of a type that cannot be stored. This is the default for `other`."""
     if isinstance(value, StandIn):
         raise Unkeepable(vars(value)["__because__"])
-    raise Unkeepable(f"{refusal(value, 'kept here')}, or let a plain (non-durable) actor hold the value")
+    raise Unkeepable(f"{refusal(value, 'kept here')}, or let a plain actor beside it hold this")
 
 
 def dumps(value: Any, other: Callable[[Any], Any] = refuse) -> bytes:
@@ -166,7 +166,7 @@ class ValueWriter:
         except RecursionError:
             raise Unkeepable(TOO_DEEP) from None
         except UnicodeEncodeError as problem:
-            raise Unkeepable(f"a string is not valid Unicode ({problem.reason}): store it as bytes") from None
+            raise Unkeepable(f"a text is no valid Unicode ({problem.reason}): keep it as bytes") from None
 
     def _packed(self, value: Any) -> Any:
         """Return a value as plain values, tags and extensions, which the encoder takes."""
@@ -186,7 +186,7 @@ class ValueWriter:
         if kind is defaultdict:
             factory = value.default_factory
             if factory is not None and factory not in _FACTORIES.values():
-                raise Unkeepable(f"a defaultdict can be stored only if its factory is one of: {', '.join(_FACTORIES)}")
+                raise Unkeepable(f"a defaultdict is kept only with one of these factories: {', '.join(_FACTORIES)}")
             return _TAGS["defaultdict"], self._each(value), self._each(value.values()), factory and factory.__name__
         if kind is bytearray:
             return _TAGS["bytearray"], bytes(value)
@@ -245,8 +245,7 @@ class ValueWriter:
             except Exception as problem:
                 hint = "let it accept the values that it has set, or use a dataclass"
                 raise Unkeepable(
-                    f"this value could not be read back later: reading it calls {kind.__name__}.__post_init__ a "
-                    f"second time, and that call fails ({problem}). Change that method: {hint}"
+                    f"{kind.__name__}.__post_init__ would refuse it when read ({problem}): {hint}"
                 ) from None
         more = self._attributes(value)
         if self._marks_public and (more or isinstance(value, msgspec.Struct)):
@@ -263,10 +262,7 @@ class ValueWriter:
         self._marks_members = True  # within a model, people see a member of an enum as its value, as in the dump
         try:
             if not kind.model_fields.keys().isdisjoint(value.__pydantic_extra__ or ()):
-                raise Unkeepable(
-                    f"the pydantic model {kind.__name__} has an extra value with the same name as a declared field: "
-                    "remove that value from `model_extra`"
-                )
+                raise Unkeepable(f"{kind.__name__} has an extra value with the name of a field: remove it")
             more = self._attributes(value)
             if value.__pydantic_fields_set__ != fields.keys() - kind.__private_attributes__.keys():
                 more["set"] = self._packed(sorted(value.__pydantic_fields_set__))
@@ -329,9 +325,7 @@ class ValueWriter:
         if kind not in self.classes:
             if self._find(*name) is not kind:
                 hint = "define the class at the top of its file, under that name"
-                raise Unkeepable(
-                    f"{kind.__qualname__} cannot be imported by its name, so its objects could not be read back: {hint}"
-                )
+                raise Unkeepable(f"{kind.__qualname__} would not be found again: {hint}")
             self.classes.add(kind)
         return name
 
@@ -433,9 +427,7 @@ def _fields_in(value: Any) -> dict[str, Any]:
     try:
         return fields_in(value)
     except AttributeError as problem:
-        raise Unkeepable(
-            f"{type(value).__name__}.{problem.name} has no value: assign this field before you store or send the object"
-        ) from None
+        raise Unkeepable(f"{type(value).__name__}.{problem.name} has no value: give it one") from None
 
 
 def _time(value: datetime.datetime | datetime.time) -> Any:
@@ -443,10 +435,7 @@ def _time(value: datetime.datetime | datetime.time) -> Any:
         return exactly(value)
     zone = zone_of(value)
     if zone is None:
-        raise Unkeepable(
-            f"the time zone {value.tzinfo!r:.60} cannot be serialized, because it has no name: use zoneinfo.ZoneInfo "
-            "or datetime.timezone"
-        )
+        raise Unkeepable(f"the time zone {value.tzinfo!r:.60} has no name: use zoneinfo.ZoneInfo or datetime.timezone")
     return _TAGS["time"], value.replace(tzinfo=None).isoformat(), value.fold, *zone
 
 
@@ -702,5 +691,5 @@ def _without_fields(kind: Any, content: Any) -> Any:
         inner = text if is_text or text == BLANK else loads(bytes.fromhex(text))
         return classes.with_attributes(object.__new__(kind), {"_secret_value": inner})
     if base_of(kind) is None:
-        raise ValueError(f"a {kind.__name__} cannot be stored")
+        raise ValueError(f"a {kind.__name__} cannot be kept here")
     return classes.derived(kind, content)

@@ -124,7 +124,7 @@ def tensor_of(description: Any, shape: tuple[int, ...], content: bytes | memoryv
     if dtype is None:
         raise ValueError(f"a tensor of torch {torch.__version__} cannot have the dtype {description!r:.60}")
     if (size := math.prod(shape) * dtype.itemsize) != len(content):
-        raise ValueError(f"a tensor of {dtype} with the shape {shape} needs {size} bytes, but got {len(content)}")
+        raise ValueError(f"a tensor of {dtype} with the shape {shape} has {size} bytes, and {len(content)} came")
     if torch.is_inference_mode_enabled():  # the sender's mode, or another handler's: its tensors cannot be written
         with torch.inference_mode(False):
             return tensor_of(description, shape, content)
@@ -143,9 +143,9 @@ def from_lists(plain: list[Any]) -> Any:
         with torch.inference_mode(False):
             tensor = torch.tensor(plain, device="cpu")
         if tensor.isinf().any() and not tensor.isinf().equal(torch.tensor(plain, dtype=torch.float64).isinf()):
-            raise ValueError(f"a number is out of range for {tensor.dtype}")
+            raise ValueError(f"a number is beyond {tensor.dtype}")
     except (ValueError, TypeError, RuntimeError, ArithmeticError) as problem:
-        raise ValueError(f"invalid tensor (expected nested lists of numbers, with equal lengths): {problem}") from None
+        raise ValueError(f"this is no tensor, whose lists have equal lengths and only numbers: {problem}") from None
     return tensor
 
 

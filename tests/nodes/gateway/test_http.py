@@ -95,7 +95,7 @@ def test_no_answer_is_204_and_a_tell_202(http):
         ("Ship", {"to": {"zipCode": "1" * 10}}, "to.zipCode", "at most 9"),
         ("Ship", {"to": {"zipCode": "1"}, "from": 1}, "from", "unknown field"),
         ("Price", {"amount": {"zactor.value": "00"}}, "amount", "got object"),
-        ("Login", {"password": 12345678}, "password", "a Secret must be a string"),
+        ("Login", {"password": 12345678}, "password", "a Secret is a text"),
     ],
 )
 def test_a_wrong_field_is_422_with_its_path(http, message, fields, path, said):

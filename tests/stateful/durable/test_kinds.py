@@ -150,7 +150,7 @@ def test_the_limit_of_an_outbox_holds_within_one_handler(pair, monkeypatch: pyte
 
     pair.ask(tell.format(3))
     pair.run()
-    pair.fails(tell.format(4), r"Overloaded: a handler of a(:k)? sent b(:k)? more than")
+    pair.fails(tell.format(4), r"Overloaded: one handler of a(:k)? tells b(:k)? more than")
     pair.ask(f"self.after(0, Do(code={tell.format(4)!r}));")
     pair.run()
 

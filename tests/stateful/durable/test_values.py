@@ -67,11 +67,11 @@ def test_what_would_not_come_back_is_refused() -> None:
 
 def test_fields_are_found_by_name_and_only_classes_of_values_are_made() -> None:
     assert loads(dumps(Old("x", 1)).replace(b"Old", b"New")) == New("x")
-    with pytest.raises(ValueError, match="the stored Old has no value for the field gone"):
+    with pytest.raises(ValueError, match="Old was kept without gone"):
         loads(dumps(New("x")).replace(b"New", b"Old"))
     with pytest.raises(ValueError, match="no class Odd"):
         loads(dumps(New("x")).replace(b"New", b"Odd"))
-    with pytest.raises(ValueError, match="cannot be stored"):
+    with pytest.raises(ValueError, match="cannot be kept here"):
         loads(dumps(New("x")).replace(b"New", b"Ref"))
 
 

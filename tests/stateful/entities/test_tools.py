@@ -87,8 +87,8 @@ def test_any_text_is_a_key_and_keys_are_listed_sorted_in_pages(client: Client, m
     [
         ("carts", "carts is keyed, so a message needs a key: write carts:KEY"),
         ("carts:", "the key of an entity of carts is empty"),
-        ("carts:" + "é" * 101, "has 202 bytes, but at most 200 are allowed"),
-        ("carts:\udce9", "is not valid Unicode"),
+        ("carts:" + "é" * 101, "has 202 bytes, and at most 200 are allowed"),
+        ("carts:\udce9", "is no valid Unicode"),
         ("front:ada", "front is not keyed"),
         ("ledger:ada", "ledger is not keyed"),
         ("cart:ada", "there is no node 'cart'. Did you mean 'carts'?"),
@@ -253,7 +253,7 @@ def test_state_shows_lists_saves_erases_and_restores_an_entity(shop: Served, cli
         ("lost retry carts:7", "such as carts#7"),
         ("lost drop carts#999", "there is no parked message with the id carts#999"),
         ("key new one --node carts:ada", "write --node carts"),
-        ("why carts", "name an entity, carts:KEY"),
+        ("why carts", "Name one of its actors as carts:KEY"),
     ],
 )
 def test_a_wrong_command_names_cause_and_fix(shop: Served, line: str, says: str) -> None:

@@ -65,7 +65,7 @@ def test_a_client_looks_at_its_key_until_all_permits_are_back_or_its_time_is_ove
     assert next_look("crm", "acme", LimitPause(is_paused=True, running=3), 0) is None
     with pytest.raises(AskTimeout, match="a may still start steps"):
         next_look("crm", "acme", waiting, 0)
-    with pytest.raises(UserError, match="must be a string"):
+    with pytest.raises(UserError, match="is a text"):
         resume_of("crm", 17)
 
 

@@ -133,7 +133,7 @@ def test_a_pause_names_a_bad_key_too_many_keys_and_a_resume_in_between(site, mon
 
     with pytest.raises(Refused, match="1 keys are paused already"):
         site.stage.pause_limit("crm", "acme")
-    with pytest.raises(UserError, match="must be a string"):
+    with pytest.raises(UserError, match="is a text"):
         site.stage.pause_limit("crm", 17)
     with pytest.raises(Refused, match="resumed crm while"):
         next_look("crm", None, LimitPause(is_paused=False), 1.0)

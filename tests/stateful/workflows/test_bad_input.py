@@ -216,7 +216,7 @@ async def forgets_a_step_that_fails(self, go):
         (lambda self, go: self.call(charge), "only by self.step"),
         (lambda self, go: self.after(1, Go()), "has no timers"),
         (lambda self, go: self.continue_as_new(Approve()), "takes a Go, not a Approve"),
-        (lambda self, go: self.step(lambda: self.tell(self.other, Go())), "a step cannot call the workflow's"),
+        (lambda self, go: self.step(lambda: self.tell(self.other, Go())), "not in the function of a step"),
         (lambda self, go: throw(BaseException()), "the run raised BaseException"),
         (lambda self, go: asyncio.gather(*asyncio.as_completed([self.sleep(1), asyncio.gather()])), "tasks first"),
         (lambda self, go: asyncio.get_running_loop().call_exception_handler({"exception": OSError("own")}), "own"),

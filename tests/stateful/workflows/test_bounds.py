@@ -38,7 +38,7 @@ def test_a_run_with_too_many_signals_refuses_all_but_the_one_for_which_it_waits(
     for letter in "ab":
         runs.stage.ask("runs:1", Note(text=letter * 1000))
 
-    with pytest.raises(ActorFailed, match="signals are already queued for runs:1"):
+    with pytest.raises(ActorFailed, match="signals wait for runs:1 already"):
         runs.stage.ask("runs:1", Note(text="c" * 1000))
     runs.stage.ask("runs:1", Approve(by="d" * 1000))
 

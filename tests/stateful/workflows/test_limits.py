@@ -213,7 +213,7 @@ def test_signals_that_do_not_fit_are_refused_and_leave_the_run_its_room(virtual,
             virtual.ask("runs:1", Note(text="x" * size))
 
     runs.begin(run)
-    with pytest.raises(ActorFailed, match="MiB of signals are already queued for runs:1"):
+    with pytest.raises(ActorFailed, match="MiB of signals wait for runs:1 already"):
         flood()
     virtual.ask("runs:1", Approve(by="x" * size))
     assert runs.result() == [size] * 10

@@ -174,7 +174,7 @@ def test_dbos_705_run_and_steps_may_have_decorators(virtual, shards):
 
 def test_dbos_588_a_step_that_receives_is_told_where_to_do_that(runs):
     runs.begin(lambda self, go: self.step(lambda: self.receive(Approve)))
-    assert "call them in `run`" in runs.status().error
+    assert "only in its `run`" in runs.status().error
 
 
 def test_dbos_759_an_empty_key_starts_nothing(virtual, runs):
@@ -312,7 +312,7 @@ def test_dapr_6799_signals_that_pile_up_cost_no_replays_and_keep_out_none_that_i
     for number in range(60):
         virtual.ask("runs:1", Note(text=str(number)))
     assert len(replays) <= driver.SHORT_TURNS + 3
-    with pytest.raises(ActorFailed, match="60 signals are already queued"):
+    with pytest.raises(ActorFailed, match="60 signals wait"):
         virtual.ask("runs:1", Note(text="60"))
     virtual.ask("runs:1", Approve())
     assert runs.result() == list(range(60))

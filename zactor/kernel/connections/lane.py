@@ -157,9 +157,8 @@ class FrameBuilder:
                 size = len(letter)
             if size > size_max:
                 what = f"{kind} to {target}" if target else "it"  # an answer has no target
-                raise TooLarge(
-                    f"{what} has {size} bytes; the limit is {size_max}, plus 1 GiB for arrays and Bulk fields"
-                )
+                limit = f"at most {size_max} travel in one message"
+                raise TooLarge(f"{what} has {size} bytes; {limit}, besides 1 GiB of arrays and Bulk fields")
         except OverflowError:
             self.forget_names(known)
             if body.__class__ is Raw:

@@ -120,9 +120,7 @@ def unreadable_layout(because: str) -> Layout:
 def signed(kind: type[Message[object]], wire: str = "") -> str:
     """Return a message's wire name, or the other name `wire`, with the mark. Also set `kind.signed`."""
     if not hasattr(kind, "signed"):
-        raise TypeError(
-            f"a {kind.__name__} is not a message; to make a message, write a call such as Reset() or Counter.reset()"
-        )
+        raise TypeError(f"a {kind.__name__} is no message; make one by a call, as in Reset() or Counter.reset()")
     # `kind.signed` opens the fast path of a message, on which nothing is packed.
     if kind.signed is UNSIGNED and packer(kind) is None:
         kind.signed = kind.wire + layout_of(kind).mark

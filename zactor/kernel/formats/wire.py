@@ -143,11 +143,11 @@ _one_value = decoder(msgspec.Raw)
 def unwrap(message: Opaque) -> tuple[str, msgspec.Raw, tuple[bytes, ...]]:
     """Return the wire name, body and pieces of bulk of an `Opaque`. Raises ValueError for bad ones."""
     if message.name[:1] == "$" or len(message.name) > NAME_LENGTH_MAX:
-        raise ValueError(f"cannot send this Opaque: {message.name[:40]!r} is not a valid message name")
+        raise ValueError(f"an Opaque holds a message, and none has the name {message.name[:40]!r}")
     try:
         _one_value(message.body)
     except UNDECODABLE as problem:
-        raise ValueError(f"the body of an Opaque must be exactly one msgpack value: {problem}") from None
+        raise ValueError(f"the body of an Opaque is one msgpack value: {problem}") from None
     return message.name, message.body, message.blobs
 
 

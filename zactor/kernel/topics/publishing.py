@@ -266,10 +266,8 @@ class Publishing:
         body = encoded(value)
         size = len(body)
         if size > MESSAGE_SIZE_MAX - ENVELOPE_BYTES:
-            limit = MESSAGE_SIZE_MAX - ENVELOPE_BYTES
-            raise TooLarge(
-                f"{message.wire} has {size} bytes; the limit is {limit}, plus 1 GiB for arrays and Bulk fields"
-            )
+            limit = f"at most {MESSAGE_SIZE_MAX - ENVELOPE_BYTES} are published"
+            raise TooLarge(f"{message.wire} has {size} bytes; {limit}, besides 1 GiB of arrays and Bulk fields")
         if pieces and topic.name in state.kept:  # the kept pieces must not change with the publisher's arrays
             message = detached(message)
             value, pieces = take_apart(message)

@@ -226,7 +226,7 @@ class Attributes:
         if len(content) > STATE_SIZE_MAX:
             size, name = max((len(dumps(value, self._number)), name) for name, value in state.items())
             raise TooLarge(
-                f"{type(self._actor).__name__}.{name} has {size:,} bytes, but the limit for all attributes together is "
+                f"{type(self._actor).__name__}.{name} has {size:,} bytes, and all attributes together may have "
                 f"{STATE_SIZE_MAX:,}: keep its items in a zactor.Table"
             )
         if entries.timer_classes or len(self._writer.classes) != self._shaped:

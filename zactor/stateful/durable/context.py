@@ -383,9 +383,7 @@ class DurableContext:
             self._effects.append((lose, (self.cell, "full", target.name, message)))
         elif is_too_much(count, size):  # no `NoRoom`: it would be the same if the message came again
             most = f"{MESSAGES_MAX:,} messages or {SIZE_MAX >> 20} MiB"
-            raise Overloaded(
-                f"a handler of {self.name} sent {target.name} more than {most}; spread them over several handler calls"
-            )
+            raise Overloaded(f"one handler of {self.name} tells {target.name} more than {most}; tell it in parts")
         else:
             raise NoRoom(f"the outbox of {self.name} for {target.name} is full")
 

@@ -477,10 +477,8 @@ class Entity(DurableContext):
             if may_be_too_large and size > size_max:
                 entries.timer_classes.clear()
                 self._is_erasing = True  # `_undo` then drops the object, which the entries have followed already
-                raise TooLarge(
-                    f"{self.name} would have {size:,} bytes including its tables, but an entity may have "
-                    f"{size_max >> 20} MiB at most: spread the data over more keys"
-                )
+                most = f"an entity may have {size_max >> 20} MiB"
+                raise TooLarge(f"{self.name} would have {size:,} bytes with its tables, and {most}: use more keys")
         return has_changed
 
     def _undo(self) -> None:

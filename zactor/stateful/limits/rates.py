@@ -34,7 +34,7 @@ def interval_ns(rate: object) -> int:
     if not count or not span_ns:
         raise wrong
     if span_ns / count > INTERVAL_NS_MAX:
-        raise UserError(f"{rate!r} is less than once a year, and a rate cannot be that low; expected {RATE_FORMS}")
+        raise UserError(f"{rate!r} is less than once a year; expected {RATE_FORMS}")
     return math.ceil(span_ns / count)
 
 

@@ -61,7 +61,7 @@ def result_of(run: RunState, asked: type[Message[object]] = GetResult) -> object
     mark = mark_of(header)
     awaited_mark = run_mark_in(chain_of(run.context.cell.kernel.current.ask))
     if awaited_mark not in (0, mark):
-        raise NoSuchEntity(f"the result is gone: a new run of {name} has replaced the run that this call waited for")
+        raise NoSuchEntity(f"a new run of {name} has replaced the run that this call waited for, and its result")
     if header.status in ENDED:
         run.values.check()
         return _outcome_of(name, header.status, run.attributes[HISTORY])

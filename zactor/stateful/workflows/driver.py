@@ -163,10 +163,8 @@ class RunDriver:
             expected = " or ".join(each.__name__ for each in run.entity._first) or "no message, since it has no `run`"
             raise Refused(f"a run of {type(run.entity).__name__} begins with {expected}, not {type(message).__name__}")
         if again and run.header.status == PARKED and run.header.is_cancelled and not self._has_rules_of_0_4():
-            raise RunParked(
-                f"nothing was started: the cancelled run {run.context.name} failed before it could end; "
-                "fix the code and retry that run, or discard it with `zactor state erase`"
-            )
+            ways = "correct it and retry it, or give it up with `zactor state erase`"
+            raise RunParked(f"nothing was started: the cancelled run {run.context.name} cannot end; {ways}")
         if run.header.status != UNSTARTED and not (again and run.header.status in ENDED):
             return False
         body = stored_value(message, type(message).__name__)
@@ -190,7 +188,7 @@ class RunDriver:
         header = run.header
         name = type(message).__name__
         if header.status in ENDED:
-            raise RunEnded(f"the run {run.context.name} has ended, so it cannot receive the signal {name}")
+            raise RunEnded(f"{run.context.name} has ended, so it takes no {name}")
         body = stored_value(message, name)
         run.trace_signal(message)
         waiting = run.attributes.get(SIGNALS, {})
@@ -200,7 +198,7 @@ class RunDriver:
         is_awaited = execution is not None and any(message.wire in each.details for each in execution.receiving)
         if (len(waiting) >= SIGNALS_MAX or is_full) and not is_awaited:  # else the run could never take the others
             amount = f"{SIGNALS_SIZE_MAX >> 20} MiB of" if is_full else f"{SIGNALS_MAX:,}"
-            raise Overloaded(f"{amount} signals are already queued for {run.context.name}, which is the limit")
+            raise Overloaded(f"{amount} signals wait for {run.context.name} already")
         run.values.note_signal(body)
         header.signals = max(header.signals + 1, run.now_ns)  # its number is its time: see `arrivals.py`
         run.table(SIGNALS)[header.signals, message.wire] = body

@@ -552,7 +552,7 @@ class Execution:
         if self.is_closed and self.is_silent:
             return promise
         if self.loop.thread != get_ident():
-            raise RuntimeError("the function of a step cannot call the workflow's methods; call them in `run` instead")
+            raise RuntimeError("a workflow uses self only in its `run`, and not in the function of a step")
         recorded = self._recorded[self._given] if not self.is_live and self._given < len(self._recorded) else None
         if recorded is None and (self.length >= ENTRIES_MAX or self.size > SIZE_MAX):
             self._check_room(command)
@@ -588,9 +588,7 @@ class Execution:
         if self.is_closed and self.is_silent:
             return
         if self.loop.thread != get_ident():
-            raise RuntimeError(
-                "self.emit works only in the workflow's `run` method; in a step, write attempt.emit(item)"
-            )
+            raise RuntimeError("a workflow uses self.emit only in its `run`; in a step, write attempt.emit(item)")
         body = stored_item(item)
         if self.is_live:
             self.emitted = self.emitted or []

@@ -116,11 +116,8 @@ def _begin(entity: Actor, context: Entity) -> RunHeader:
     if attributes[HISTORY]:
         return header
     if header.status == PARKED:
-        raise RunParked(f"{context.name} failed before its first await, so it has no state to query: {header.error}")
-    raise Refused(
-        f"{context.name} cannot answer the query, because the run keeps restarting itself with continue_as_new; "
-        "try again"
-    )
+        raise RunParked(f"{context.name} is parked before its first await, so it has set nothing: {header.error}")
+    raise Refused(f"{context.name} keeps continuing as new, and does not wait: ask again")
 
 
 def _replay(execution: Execution, rows: list[bytes], last_rows: list[bytes]) -> Execution:

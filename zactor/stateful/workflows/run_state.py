@@ -177,7 +177,7 @@ class RunState:
     def forget_end(self) -> None:
         """Make room for the next run of this key. Raises `NoRoom` while workflows still wait for the old result."""
         if ASKERS in self.attributes:
-            raise NoRoom(f"the previous run of {self.context.name} is still delivering its result; try again")
+            raise NoRoom(f"the last run of {self.context.name} still gives its result to workflows; try again")
         if (readers := self.context.shell.readers) is not None:  # the old run may have ended in this very turn
             readers.answer_now(self.context.name)
         if FEED in self.context.entries.values:

@@ -94,7 +94,7 @@ class Schedule:
     def __init__(self, cron: Cron | None, message: Message[Any]) -> None:
         if not isinstance(cron, Cron) or not isinstance(message, Message):
             found = f"{cron!r:.60} and {message!r:.60}"
-            raise TypeError(f"Schedule takes a Cron and a message, but got {found}; write: {_EXAMPLE}")
+            raise TypeError(f"Schedule takes a Cron and a message, and got {found}; write: {_EXAMPLE}")
         self.cron = cron
         self.message = message
 
