@@ -241,15 +241,15 @@ def test_a_flag_before_a_subcommand_counts(place: Place) -> None:
         ("logs -n a -na --event a --event b", ""),
         ("stop a b", ""),
         ("up --set a.b=1 --set a.c=1 --set a.b=2", "--set a.b has several values, so only the last counts"),
-        ("logs -t a -r some/folder", "-t has no effect beside -r some/folder"),
+        ("logs -t a -r some/folder", "-t has no effect together with -r some/folder"),
         ("logs -t a -r 2024", ""),
         ("up --yes --take", ""),
-        ("sim seed-1.json --seed 2 -j2", "--seed and -j have no effect beside FILE seed-1.json"),
+        ("sim seed-1.json --seed 2 -j2", "--seed and -j have no effect together with FILE seed-1.json"),
         ("kv get a --bound 1s", "--bound has no effect without --read bounded"),
         ("kv get a --bound 1s --read bounded", ""),
         ("kv elect a --ttl 1s", "--ttl has no effect without VALUE"),
         ("kv lock a -- grep -n 1 -n 2", ""),
-        ("kv range a b --prefix", "END has no effect beside --prefix"),
+        ("kv range a b --prefix", "END has no effect together with --prefix"),
     ],
 )
 def test_a_command_says_what_it_ignores(line: str, said: str) -> None:
@@ -261,9 +261,9 @@ def test_a_command_says_what_it_ignores(line: str, said: str) -> None:
     [
         ("down -t a -t b", "-t takes one value, but you gave a and b"),
         ("down --delete-state --topology=", "-t is empty"),
-        ("up --take --dry-run", "--dry-run cannot be used beside --take"),
-        ("kv delete a b --prefix", "END cannot be used beside --prefix"),
-        ("kv get a -o file --json", "-o cannot be used beside --json"),
+        ("up --take --dry-run", "--dry-run cannot be used together with --take"),
+        ("kv delete a b --prefix", "END cannot be used together with --prefix"),
+        ("kv get a -o file --json", "-o cannot be used together with --json"),
         ("lost -n counter drop counter:1", "`lost drop` takes no -n"),
     ],
 )

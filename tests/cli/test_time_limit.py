@@ -81,7 +81,7 @@ def test_up_gives_up_on_an_import_that_does_not_end(alone: Place) -> None:
     done = alone.run("zactor up -d stuck.yaml --timeout 100ms")
 
     assert done.code == 124
-    assert "not done after 100ms: the import of a kind's file does not end" in done.err
+    assert "not done after 100ms: a file with actor classes is still being imported" in done.err
 
 
 @pytest.mark.extra

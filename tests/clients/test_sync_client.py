@@ -123,7 +123,7 @@ def test_when_several_topologies_are_running_one_has_to_be_named(launched: Launc
     with Launched(tmp_path, TOPOLOGY.replace("sync", "second")) as second:
         second.ready()
         with pytest.raises(
-            UserError, match="several topologies are running; say which with its NAME or its FILE:\n  se"
+            UserError, match="several topologies are running; choose one with its NAME or its FILE:\n  se"
         ):
             Client()
         with Client("second") as client:

@@ -345,7 +345,7 @@ class Owner:
         (Placeholder("a connection"), "its type Placeholder cannot be copied"),
         (np.array([[], 1], object), "its type ndarray cannot be copied"),
         (np.zeros((8 << 20) + 1, np.uint8), "it is larger than 8 MiB"),
-        (range(100_001), "the attribute is too large to track: it has more than 100,000 values in total"),
+        (range(100_001), "the attribute holds more values in total than the limit of 100,000"),
         (lambda: 0, "a replay does not look inside <<lambda>>"),
         ({Room("a")}, "it is a dict with mutable keys, or a set with mutable members"),
     ],

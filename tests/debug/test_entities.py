@@ -426,7 +426,7 @@ def test_a_run_goes_on_with_another_first_message_and_makes_no_step(shop, replay
 
 def test_the_ask_of_a_workflow_is_changed_by_its_own_name(shop, replay):
     assert "'cake'" in does(shop, replay, "carts:gifts", "Add", "item=cake")[1]["stopped_at"]
-    with pytest.raises(UserError, match=r"did not get a message Draw; the last of its 1 are debug\.Add"):
+    with pytest.raises(UserError, match=r"did not get a message Draw\. It got 1 in all, ending with debug\.Add"):
         does(shop, replay, "carts:gifts", "Draw")
 
 

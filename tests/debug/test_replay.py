@@ -513,7 +513,7 @@ def test_what_does_not_fit_into_a_record_or_cannot_travel_costs_nothing_else(tmp
     assert poster.difference is None
     assert poster.outputs >= 51
     assert poster.unknown <= 51
-    assert "a message is missing from the recording: " in ears.unkept
+    assert "the content of a message could not be recorded (" in ears.unkept
 
 
 def test_a_turn_with_very_many_outputs_is_written_in_pieces(tmp_path: Path) -> None:

@@ -108,7 +108,9 @@ def test_the_files_get_their_state_back_after_two_returns(history: History, caps
     history.has_states("a")
 
     assert formers(history.forward(of(words))) == expected
-    assert ("c starts empty: its state was moved to a" in capsys.readouterr().err) == (words == "a c")
+    assert ("c starts empty: an earlier rename moved its state to the node a" in capsys.readouterr().err) == (
+        words == "a c"
+    )
 
 
 @pytest.mark.parametrize(("kind", "expected"), [("hello.greeter", "a<b"), ("other", "a")])
@@ -126,7 +128,7 @@ def test_a_return_refuses_to_leave_a_state_with_another_node_unless_that_is_mean
     history.has_states("b")
     wanted = of_store(history.home, (), goes_back=True)
 
-    with pytest.raises(Refused, match=r"given the state of a to b.* up --back --adopt-state b"):
+    with pytest.raises(Refused, match=r"moved the state of the node a to the node b.* up --back --adopt-state b"):
         check_leftovers(history.home, wanted, NO_CONSENT)
 
     assert formers(history.back(Consent(adopt=("b",)))) == "a b"

@@ -287,7 +287,7 @@ async def test_a_held_topology_starts_nothing_on_a_host_that_knows_no_hold(tmp_p
         note_hold(Home(tmp_path / "one/t", "t"), is_on=True)
         topology = built(node("n", hosts=("a",), kind="gateway.http"), hosts={"a": hosts["a"].host})
 
-        with pytest.raises(StartFailed, match="cannot hold its nodes"):
+        with pytest.raises(StartFailed, match="cannot keep nodes paused"):
             async with launched(tmp_path / "one", topology):
                 pass
 

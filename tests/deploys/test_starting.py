@@ -116,7 +116,7 @@ def test_back_takes_the_release_before_and_accepted_takes_the_one_that_has_run(h
     ("trouble", "text"),
     [
         ("first", "has no release before this one"),
-        ("gone", "release 1 is no longer kept"),
+        ("gone", "release 1 is no longer stored"),
         ("damaged", "damaged"),
         ("other code", "damaged"),
         ("setting", "a.size is not such a secret"),

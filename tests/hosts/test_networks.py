@@ -125,10 +125,10 @@ def test_hosts_that_swap_their_addresses_keep_their_states(hosts: Lab, when: str
     if when == "rebooted":
         hosts.power_on("b")
         hosts.power_on("c")
-        eventually(lambda: "10.0.0.2 leads to host c now" in hosts.zactor("a", "ps", "--json").stdout, PATIENCE_S)
+        eventually(lambda: "10.0.0.2 now belongs to host c" in hosts.zactor("a", "ps", "--json").stdout, PATIENCE_S)
     if when == "down":
         refused = hosts.zactor("a", "up", "-d", "far.yaml", check=False)
-        assert "host b: 10.0.0.2 leads to host c now; write the new addresses" in refused.stderr
+        assert "host b: the address 10.0.0.2 now belongs to host c. Write the new addresses" in refused.stderr
 
     said = up(hosts, store(hosts), *(["--take"] if when == "without a launcher" else []))
 
@@ -149,7 +149,7 @@ def test_the_computer_of_the_launcher_swaps_its_address_with_another_host(hosts:
     hosts.renumber("a", "10.0.0.2")
     hosts.renumber("b", "10.0.0.1")
     book = next(hosts.home("a").glob("own/far/runs/*/book.json"))
-    eventually(lambda: "10.0.0.2 leads to host a now" in book.read_text(), PATIENCE_S)
+    eventually(lambda: "10.0.0.2 now belongs to host a" in book.read_text(), PATIENCE_S)
 
     said = up(hosts, store(hosts), "--dir", "own")
 

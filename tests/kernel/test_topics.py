@@ -363,7 +363,7 @@ def test_the_first_messages_wait_for_the_subscribers_of_the_topology(simulated: 
         ("subscribe: ear", "", "publishes nothing"),
         ("keep: {pictures: each key}", "", "Picture has no key"),
         ("keep: {readings: 0}", "", "expected 'each key' or a number from 1 to 4096"),
-        ("links: {readings: ear}", "", "give each receiver `subscribe: sensor.readings`"),
+        ("links: {readings: ear}", "", "add `subscribe: sensor.readings` to each receiver"),
     ],
 )
 def test_check_shows_mistakes_with_their_line(sensor: str, ear: str, text: str) -> None:

@@ -294,7 +294,7 @@ def test_a_lost_volume_is_noticed_and_the_node_starts_only_when_that_is_accepted
         tallies.kubectl("delete pvc state-tallies-tally-0")
         tallies.apply()
 
-        until(lambda: re.search("the state of tally is missing.*--adopt-state tally", tallies.story()), every_s=3)
+        until(lambda: re.search("the node tally is missing.*--adopt-state tally", tallies.story()), every_s=3)
         tallies.apply("--adopt-state tally")
         tallies.ready()
         assert tallies.zactor("ask tally Add") == "1\n"

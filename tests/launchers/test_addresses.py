@@ -137,7 +137,7 @@ async def test_hosts_that_have_swapped_addresses_never_run_each_others_nodes(
             await net.renumber(a=2, b=1, reboots=reboots)
             await asyncio.sleep(5)
             assert launcher.run.book.away.keys() == {"a", "b"}
-            assert "127.0.0.1 leads to host b now" in launcher.run.book.away["a"]
+            assert "127.0.0.1 now belongs to host b" in launcher.run.book.away["a"]
 
             await change(launcher, net.file(a=2, b=1))
 
@@ -160,7 +160,7 @@ async def test_nothing_starts_while_the_address_of_a_state_leads_to_another_host
         await first.owe()
         await net.renumber(a=2, b=1)
 
-        with pytest.raises(UserError, match=r"host a: 127\.0\.0\.1 leads to host b now; write the new addresses"):
+        with pytest.raises(UserError, match=r"host a: the address 127\.0\.0\.1 now belongs to host b\. Write the new"):
             async with launched(tmp_path / "one", net.file(a=1, b=2)):
                 pass
 

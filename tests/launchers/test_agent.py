@@ -35,5 +35,5 @@ def test_an_agent_that_cannot_start_says_why_at_once(tmp_path: Path, monkeypatch
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setattr(hand, "agent_program", lambda *_: ["sh", "-c", "echo 'zactor: no locks' >&2; exit 1"])
 
-    with pytest.raises(UserError, match=r"the agent in .*/t cannot start: no locks$"):
+    with pytest.raises(UserError, match=r"agent on the host \(folder .*/t\) cannot start: no locks$"):
         hand._connected(_home_of("t", ""))

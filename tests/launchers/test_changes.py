@@ -160,7 +160,7 @@ def test_a_node_leaves_its_host_only_if_it_keeps_nothing_there() -> None:
     check_moves(on("a"), on("b"), [])
 
     with pytest.raises(
-        UserError, match=r"would stay behind: n \(a -> b\); leave the node where it is, or bring t down"
+        UserError, match=r"would stay behind: n \(a -> b\)\. Leave the node where it is, or first stop the topology t"
     ):
         check_moves(on("a"), on("b"), ["n"])
     with pytest.raises(UserError, match=r"would stay behind: n \(a -> a\)"):  # to another folder there

@@ -145,7 +145,7 @@ def test_a_turn_that_does_not_come_in_time_is_late(tmp_path: Path) -> None:
         (b"\n", "Input data was truncated"),
         (b"[" * 100_000 + b"\n", "Expected `object`"),
         (b"\xff\xfe\n", "JSON is malformed"),
-        (b'{"type":"nodes","verb":"\xff"}\n', "this is not a valid request"),
+        (b'{"type":"nodes","verb":"\xff"}\n', "received an invalid request"),
         (b"{}\n", "missing required field `type`"),
         (b'{"type":"reboot"}\n', "Invalid value 'reboot'"),
         (b'{"type":"nodes","verb":"burn","nodes":["a"],"timeout_s":1}\n', "Invalid enum value 'burn'"),
@@ -204,7 +204,7 @@ def test_so_many_at_a_time_and_no_more(tmp_path: Path, monkeypatch: pytest.Monke
         silent = [await asyncio.open_unix_connection(path) for _ in range(2)]
         await story.turns(lambda: len(server._tasks) == 2)
 
-        with pytest.raises(UserError, match="there are 2 requests already; try again"):
+        with pytest.raises(UserError, match="limit of 2 concurrent requests; try again"):
             await asked(story, Nodes("start", ("a",), 20.0))
 
         for _, writer in silent:

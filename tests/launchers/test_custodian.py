@@ -283,7 +283,7 @@ async def test_a_node_whose_state_is_half_renamed_cannot_be_started(tmp_path: Pa
     async with running(tmp_path, built(node("docs"), node("other"))) as story:
         with pytest.MonkeyPatch.context() as patch:
             failing(patch, "rename")
-            with pytest.raises(UserError, match="docs stay stopped"):
+            with pytest.raises(UserError, match="these nodes stay stopped: docs"):
                 await story.run.change(wanted, lambda _changes: None, 5)
 
         assert [name for name, each in story.run.nodes.items() if each.runs] == ["other"]

@@ -44,7 +44,7 @@ def peers(name: str, count: int) -> dict[str, Record]:
 @pytest.mark.parametrize(
     ("found", "refusal"),
     [
-        (journals("shop"), "the state of bank is missing"),
+        (journals("shop"), "the state of the node bank is missing"),
         (journals("shop", "bank", stamp=STAMP - 1), "is an older copy"),
         (journals("shop", "bank", folder="@durable/former", stamp=STAMP + 1), "is an older copy"),
     ],
@@ -78,7 +78,7 @@ def test_a_durable_node_stops_while_its_state_goes_into_its_first_copy() -> None
 
     assert (found.imports, found.renames) == ({"shop": "shop/0"}, {})
     assert found.stops(StateMemory(records=records)).keys() == {"shop", "shop/0"}
-    with pytest.raises(StateRefused, match="the state of shop is missing"):
+    with pytest.raises(StateRefused, match="the state of the node shop is missing"):
         plan(records, wanted, journals(), starting=[])
 
 
@@ -117,7 +117,7 @@ def test_a_peer_does_not_adopt_an_older_state_while_another_peer_is_whole() -> N
 def test_neither_a_new_peer_nor_another_group_can_repair_a_lost_state() -> None:
     wanted = built(*(node(name, 2, asked=True, repairs=True, hosts=("a",)) for name in ("kv", "other")))
 
-    with pytest.raises(StateRefused, match="the state of kv/0 is missing"):
+    with pytest.raises(StateRefused, match="the state of the node kv/0 is missing"):
         plan(peers("kv", 1) | peers("other", 2), wanted, folders(other_0=STAMP, other_1=STAMP))
 
 

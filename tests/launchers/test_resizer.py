@@ -125,5 +125,5 @@ async def test_peers_of_a_save_that_the_file_lacks_are_let_go(operator: Operator
 async def test_a_group_is_not_renamed_and_made_smaller_at_once(operator: Operator) -> None:
     await operator.up(shards(2))
 
-    with pytest.raises(UserError, match="cannot rename shard to part and remove shard/1"):
+    with pytest.raises(UserError, match="cannot rename the node shard to part and remove its instances shard/1"):
         await operator.up({"part": ("Shard", {"replicas": 1, "was": "shard"})})

@@ -90,7 +90,7 @@ async def test_a_change_that_would_cost_a_shard_its_majority_changes_nothing(tmp
     async with VirtualRun(tmp_path, shards()) as story:
         SCRIPT["StepAside? s/2"] = [NO]
 
-        with pytest.raises(UserError, match="nothing was changed: s/2 has to be restarted"):
+        with pytest.raises(UserError, match="nothing was changed: the node s/2 has to be restarted"):
             await renewed(story, "up")
 
         assert [f"StepAside? {name}" for name in SHARDS] == EVENTS

@@ -352,7 +352,7 @@ def test_a_host_sends_the_sizes_of_its_files_to_who_asks(monkeypatch) -> None:
 @pytest.mark.parametrize(
     ("url", "text"),
     [
-        ("gs://nightly/monday", "needs gcsfs, .* install gcsfs"),
+        ("gs://nightly/monday", "needs the package gcsfs, .* install gcsfs"),
         ("s4://nightly/monday", "fsspec does not know the protocol s4://"),
         ("memory://monday", "would exist only in memory, and would be lost when this command"),
         ("s3:/nightly/monday", "write s3:// to begin a URL"),

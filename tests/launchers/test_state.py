@@ -150,10 +150,10 @@ async def test_a_folder_that_is_missing_or_older_is_refused_with_the_commands(op
     await operator.down()
 
     shutil.rmtree(state)
-    with pytest.raises(UserError, match=r"(?s)the state of shop is missing in .* --discard-state"):
+    with pytest.raises(UserError, match=r"(?s)the state of the node shop is missing in .* --discard-state"):
         await operator.up(BOTH)
     shutil.copytree(copy, state, dirs_exist_ok=True)
-    with pytest.raises(UserError, match=r"(?s)the state of docs in \S+ is an older copy .* --adopt-state"):
+    with pytest.raises(UserError, match=r"(?s)the state of the node docs in \S+ is an older copy .* --adopt-state"):
         await operator.up(BOTH)
 
     await operator.up(BOTH, adopt=["docs"], discard=["shop"])
@@ -174,7 +174,7 @@ async def test_a_folder_that_is_replaced_under_a_process_keeps_its_node_from_sta
 
     outcome = await run.restart_nodes([name], "to see", PATIENCE_S)
 
-    assert f"the state of {name} in {folder} is an older copy" in outcome.failed[name]
+    assert f"the state of the node {name} in {folder} is an older copy" in outcome.failed[name]
 
 
 @pytest.mark.platform

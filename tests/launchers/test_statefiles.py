@@ -48,5 +48,5 @@ def test_a_state_goes_to_a_host_and_comes_back(tmp_path: Path, monkeypatch: pyte
     assert (back.state / "docs" / "7" / "caf\udce9").stat().st_size == 3_000_000
     assert (back.state / "docs" / "empty").exists()
     assert host.do(StateJob("survey")).survey.plain["docs"].kind == "filer"
-    with pytest.raises(UserError, match="host b: the state of shop is missing"):
+    with pytest.raises(UserError, match="host b: the state of the node shop is missing"):
         list(host.export(StateJob("export", ("shop",), is_durable=True)))

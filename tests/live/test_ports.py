@@ -212,7 +212,7 @@ def test_a_subscriber_that_reads_nothing_is_logged_and_holds_up_no_other(runtime
     with zmq.Context() as context, context.socket(zmq.SUB) as deaf, context.socket(zmq.SUB) as other:
         run_checked(main(deaf, other))
 
-    assert "will miss some further messages (count so far: 1)" in caplog.text
+    assert "new messages for it are dropped (count so far: 1)" in caplog.text
 
 
 def _dealer(context: zmq.Context[Any], address: str, routing_id: bytes, keys: KeyPair | None = None) -> Any:

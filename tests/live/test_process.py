@@ -100,7 +100,7 @@ def test_the_state_of_another_kind_or_cluster_is_refused_with_the_mend(tmp_path:
 
     said = refusal(tmp_path, runtime, name="Echo")
 
-    assert "the state belongs to node" in said
+    assert "the state belongs to the node node" in said
     assert "Writer" in said
     assert "another topology" not in said
     assert "zactor up --discard-state node" in said

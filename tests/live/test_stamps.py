@@ -47,7 +47,7 @@ def test_a_folder_that_is_not_the_latest_is_refused_or_marked(
     first, last = run(folder, Expected("docs"))
     expected = Expected("docs", last.stamp, first.inode, repairs)
     assert run(folder, expected)[0].setback == ""
-    texts = {"removed": "is missing", "put back": "is an older copy of 2", "copied": "was replaced by a copy"}
+    texts = {"removed": "is missing", "put back": "is an older copy from 2", "copied": "was replaced by a copy"}
     if damage == "put back":
         (folder / STAMP).write_text(str(first.stamp))
     else:
@@ -132,7 +132,7 @@ def test_a_copy_is_fine_after_an_orderly_stop_but_not_if_it_was_made_before_the_
     with pytest.raises(StateMissing, match="was replaced by a copy"):
         run(early, Expected("docs", read_stamp(early), reports[0].inode))
     (early / STAMP).unlink()
-    with pytest.raises(StateMissing, match=r"is an older copy; .*restore docs"):
+    with pytest.raises(StateMissing, match=r"is an older copy, .*restore docs"):
         run(early, Expected("docs", 1, hint="restore {}"))
 
 

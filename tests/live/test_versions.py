@@ -136,6 +136,6 @@ def test_a_restart_says_before_whom_it_will_not_understand(tmp_path: Path) -> No
     replayed = zactor("replay", "bank", "-t", str(launched.file), folder=tmp_path, code=4)
     assert "recorded  bank.Transfer" in replayed.stdout
     assert "as Transfer(source, target, cents)" in replayed.stdout
-    changed = "Transfer(source, target, amount) in the present code, so the message's class has changed"
-    assert f"{changed}; replay with the recorded code" in replayed.stdout
+    changed = "the message's class has changed, and is now Transfer(source, target, amount)"
+    assert f"{changed}; replay with the code that made the recording" in replayed.stdout
     assert "bank: restarted" in done.stdout

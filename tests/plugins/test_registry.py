@@ -265,7 +265,7 @@ def test_a_file_may_import_its_neighbours_and_be_imported_by_them(tmp_path: Path
 def test_a_file_that_is_named_like_another_module_must_be_renamed(tmp_path: Path, stem: str) -> None:
     (tmp_path / f"{stem}.py").write_text(KIND.format(name="Baker"))
 
-    with pytest.raises(UserError, match=f"there is already a module '{stem}' .*: rename the file"):
+    with pytest.raises(UserError, match=f"there is already a module '{stem}' .*; rename the file"):
         registry.find(f"./{stem}.py:Baker", tmp_path)
 
 

@@ -112,7 +112,7 @@ def test_a_repair_ends_at_once_if_the_machine_halts_again():
     [
         ("kv/1", WHOLE, Refused, "kv/1 needs no repair"),
         ("kv/1", JOINING, Refused, "^it has no group"),
-        ("kv/1", HELD, Unavailable, "kv/1 does not answer, so nothing was done; start it first: no answer"),
+        ("kv/1", HELD, Unavailable, "kv/1 does not answer, so nothing was done.*Cause: no answer"),
         ("kv1", WHOLE, UserError, r"there is no member 'kv1'. Did you mean 'kv/1'\? The members are kv/0, kv/1"),
     ],
 )

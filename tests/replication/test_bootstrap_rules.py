@@ -319,8 +319,8 @@ def test_a_member_without_peers_says_that_its_folder_is_older_and_goes_on_when_i
 @pytest.mark.parametrize(
     ("changes", "refusal"),
     [
-        ({"progress": (1, 3)}, "kv/1 also has a copy of the log, which is newer; recover kv/1 instead"),
-        ({}, "kv/1 also has a copy of the log; to recover without that copy, stop kv/1"),
+        ({"progress": (1, 3)}, "kv/1 also has a copy of the log, which is newer. Recover kv/1 instead"),
+        ({}, "kv/1 also has a copy of the log. To recover without that copy, stop kv/1"),
         ({"lineage": (9,)}, "kv/1 also has a copy of the log"),
         ({"lineage": ()}, ""),
         ({"genesis": {"kv/1": 99}}, ""),
@@ -333,7 +333,7 @@ def test_only_a_log_of_the_same_group_that_is_not_replaced_prevents_a_recovery(g
     group.show(replace(group.here(), **changes), None)
 
     if refusal:
-        with pytest.raises(Refused, match=f"kv/0 cannot go on alone: {refusal}"):
+        with pytest.raises(Refused, match=f"kv/0 cannot go on alone as a group of one: {refusal}"):
             group.ask(ME, Recover())
     else:
         group.ask(ME, Recover())
@@ -343,7 +343,7 @@ def test_only_a_log_of_the_same_group_that_is_not_replaced_prevents_a_recovery(g
 
 @pytest.mark.parametrize("leader_lives", [True, False])
 def test_a_recovery_waits_to_see_whether_the_leader_that_it_has_just_heard_is_gone(group, leader_lives):
-    with pytest.raises(Refused, match="cannot go on alone: it has no group yet"):
+    with pytest.raises(Refused, match="cannot go on alone as a group of one: it has no group yet"):
         group.ask(ME, Recover())
     group.form()
     append(group, 1)
@@ -356,7 +356,7 @@ def test_a_recovery_waits_to_see_whether_the_leader_that_it_has_just_heard_is_go
             append(group, 1)
 
     if leader_lives:
-        with pytest.raises(Refused, match="cannot go on alone: kv/0 does not lead; kv/1 does"):
+        with pytest.raises(Refused, match="cannot go on alone as a group of one: kv/0 does not lead; kv/1 does"):
             recovery.result()
     else:
         assert recovery.result().last_index == 1

@@ -114,7 +114,7 @@ def test_a_leader_whose_disk_stalls_hands_over_only_to_peers_that_are_faster(gro
     group.run(2.5)
 
     said = [each["because"] for each in group.logged("leader_too_slow")]
-    assert said == [f"its disk is {word}, and others are not" for word in ("slow", "stalled") if are_faster]
+    assert said == [f"its disk is {word}, but other peers' disks are not" for word in ("slow", "stalled") if are_faster]
     assert any(peer.all(raft.TimeoutNow) for peer in group.played) == are_faster
 
 
@@ -218,7 +218,7 @@ def test_a_halted_member_names_the_entry_and_the_way_on_and_never_leads(
     assert status.trouble == f"it has halted at {at}: {event['because']}. No entry is skipped: {fix}"
     warning = f"it has halted at {at}; correct the code, and restart the peers: {event['because']}"
     assert (group.warnings(), group.logged("machine_failed")) == ({"machine_halted": warning}, [])
-    with pytest.raises(Refused, match="cannot go on alone: it has halted"):
+    with pytest.raises(Refused, match="cannot go on alone as a group of one: it has halted"):
         group.ask(ME, Recover())
 
 

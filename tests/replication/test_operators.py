@@ -234,7 +234,7 @@ def test_recover_is_refused_while_another_peer_has_its_log(peers: Peers) -> None
     stop(peers, peers.leader())
 
     with pytest.raises(
-        Refused, match=f"{one} cannot go on alone: (it is the leader|{other} also has a copy of the log)"
+        Refused, match=f"{one} cannot go on alone.*: (it is the leader|{other} also has a copy of the log)"
     ):
         peers.stage.ask(one, Recover(), 10.0)
 

@@ -239,7 +239,7 @@ def test_a_recovery_stores_its_lineage_first_and_votes_for_nobody_until_it_is_do
         with pytest.raises(Unavailable, match="is checking with its peers"):
             await founding.start_over("it differs")
 
-    with pytest.raises(Refused, match="to recover without that copy, stop b"):
+    with pytest.raises(Refused, match="To recover without that copy, stop b"):
         run(founding.recover(stand_alone))
     member.heard = {"b": other} if other else {}
     run(founding.recover(stand_alone))

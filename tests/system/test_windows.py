@@ -59,7 +59,7 @@ def test_a_certificate_and_its_private_key(tmp_path, encoding):
     pems = [save(each, each.read_text(), encoding) for each in (make_certificate(tmp_path), tmp_path / "tls.key")]
 
     read_certificate(*pems)  # OpenSSL checks that the two belong together
-    with pytest.raises(UserError, match=r"tls\.key, .*tls\.pem: "):
+    with pytest.raises(UserError, match=r"tls\.key with the key .*tls\.pem \("):
         read_certificate(*reversed(pems))
 
 

@@ -249,12 +249,12 @@ def test_mistakes_are_named(simulated: Simulated) -> None:
         simulated.kill("stor")
     with pytest.raises(ValueError, match=r"no fault 'kil'. Did you mean 'kill'"):
         simulated.do("kil", "store")
-    with pytest.raises(ValueError, match=r"partition applies between nodes: pass .* as others="):
+    with pytest.raises(ValueError, match=r"`partition` applies between nodes: pass .* as others="):
         simulated.do("partition", "store")
-    with pytest.raises(ValueError, match="kill applies to individual nodes: leave out `others`"):
+    with pytest.raises(ValueError, match="`kill` applies to individual nodes: leave out `others`"):
         simulated.do("kill", "store", others=("*",))
     simulated.kill("store", stay=True)
-    with pytest.raises(ValueError, match="kill store: nothing was done"):
+    with pytest.raises(ValueError, match="`kill` into store now, so nothing was done"):
         simulated.kill("store")
     with pytest.raises(ValueError, match="an actor named 'store' already"):
         simulated.add("store", Store)

@@ -75,7 +75,7 @@ def test_the_model_and_the_mistakes_are_those_of_an_import_here() -> None:
 @pytest.mark.parametrize(
     ("at_import", "text"),
     [
-        ("import os; os.write(2, b'no GPU'); os._exit(3)", "ended with exit 3; .* it printed:\nno GPU"),
+        ("import os; os.write(2, b'no GPU'); os._exit(3)", "ended with exit 3. .* The process printed:\nno GPU"),
         ("import os; os.fork() or __import__('time').sleep(100); os.kill(os.getpid(), 9)", "was killed by signal 9"),
     ],
 )

@@ -177,7 +177,7 @@ def test_a_workload_is_no_node_and_is_judged() -> None:
 
 
 def test_a_simulation_without_a_workload_says_what_to_add() -> None:
-    with pytest.raises(UserError, match=r"give it exactly one subclass of zactor\.Workload"):
+    with pytest.raises(UserError, match=r"Define exactly one subclass of zactor\.Workload"):
         runner.check(load())
 
 

@@ -44,7 +44,7 @@ def test_a_wrong_exporter_stops_a_topology_that_names_it_and_only_warns_of_one_i
         telemetry.span_export(assignment(**{EXPORTERS: "unknown"}))
     assert telemetry._exporter("shop", "console").__name__ == "ConsoleSpanExporter"
     monkeypatch.setenv(EXPORTERS, "no package")
-    assert "to install it" not in telemetry.span_export(assignment())
+    assert "To install" not in telemetry.span_export(assignment())
     monkeypatch.setattr(telemetry, "installed_version", lambda _library: None)
     assert "no spans without the extra otel" in telemetry.span_export(assignment())
 

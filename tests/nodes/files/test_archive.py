@@ -184,11 +184,11 @@ def test_a_folder_that_the_archive_does_not_name_is_made() -> None:
 @pytest.mark.parametrize(
     ("content", "words"),
     [
-        (tar_of(("../outside", b"evil"), ("good", b"1")), "leads out of the folder"),
-        (tar_of(("a/../../outside", LARGE), ("good", b"1")), "leads out of the folder"),
+        (tar_of(("../outside", b"evil"), ("good", b"1")), "may lead outside of the target folder"),
+        (tar_of(("a/../../outside", LARGE), ("good", b"1")), "may lead outside of the target folder"),
         (tar_of(("up", "/"), ("up/outside", b"evil"), ("good", b"1")), "leads through the link /to/up"),
         (tar_of(("pipe", ""), ("good", b"1"), kind=tarfile.FIFOTYPE), "is not a file, folder or link"),
-        (tar_of(("hard", "../outside"), ("good", b"1"), kind=tarfile.LNKTYPE), "leads out of the folder"),
+        (tar_of(("hard", "../outside"), ("good", b"1"), kind=tarfile.LNKTYPE), "may lead outside of the target folder"),
         (tar_of(("hard", "nothing"), ("good", b"1"), kind=tarfile.LNKTYPE), "nothing"),
         (tar_of((f"{'n' * 300}", b"1"), ("good", b"1")), "255"),
         (tar_of(("file", b"1"), ("file/below", b"1"), ("good", b"1")), "file"),

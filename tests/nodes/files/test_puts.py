@@ -207,8 +207,8 @@ def test_what_is_committed_must_be_what_was_given(machine: Machine) -> None:
         "version": ((op.SealedChunk(MIB, 7, 2, first.servers), seal(second, 5)), MIB + 5),
         "the last chunk may be smaller": ((seal(first, MIB - 1), seal(second, 6)), MIB + 5),
         "but not empty": ((seal(first, MIB), seal(second, 0)), MIB),
-        "listed twice": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] * 2), seal(second, 5)), MIB + 5),
-        "must be on at least 2": ((op.SealedChunk(MIB, 7, 1, first.servers[:1]), seal(second, 5)), MIB + 5),
+        "without duplicates": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] * 2), seal(second, 5)), MIB + 5),
+        "must list at least 2": ((op.SealedChunk(MIB, 7, 1, first.servers[:1]), seal(second, 5)), MIB + 5),
         "was assigned to": ((op.SealedChunk(MIB, 7, 1, first.servers[:1] + elsewhere), seal(second, 5)), MIB + 5),
     }
     for reason, (chunks, size) in bad.items():

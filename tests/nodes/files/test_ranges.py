@@ -609,7 +609,7 @@ def test_an_older_client_is_refused_a_file_with_ranges_and_reads_it_after_a_join
 
 def test_beside_older_replicas_no_change_knows_ranges_and_outcomes_have_their_fields() -> None:
     machine = RangeMachine()
-    with pytest.raises(Refused, match="upgrade, which gives each file an id"):
+    with pytest.raises(Refused, match="upgrade that gives each file an id"):
         machine.do(op.AllowFormat(FORMAT), 0)
     machine.do(op.AllowIds(), 0)
     stat = machine.put("/a", 100)

@@ -145,7 +145,7 @@ def test_drain_ends_when_somebody_takes_it_back(monkeypatch: pytest.MonkeyPatch)
 @pytest.mark.parametrize(
     ("own", "words"),
     [
-        (ServerHealth("c", "lost"), "the last copies of /only are on c, which cannot serve them now; first run"),
+        (ServerHealth("c", "lost"), "the last copies of /only are on c, and cannot be read there now. First run"),
         (ServerHealth("c", "incomplete", lacking=1), "some of its chunks are missing on all servers"),
     ],
 )

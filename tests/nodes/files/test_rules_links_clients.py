@@ -50,7 +50,7 @@ async def test_the_further_name_of_a_damaged_file_does_not_get_what_the_first_na
     assert await m.stored("/to") == {"a": b"a", "b": b"b"}
     assert report.problems == [
         "a: is damaged in the archive, and is left out",
-        "b: was skipped, since it is a hard link to a, which was not stored",
+        "b: was skipped, since it is a hard link to a, which could not be restored",
     ]
 
 

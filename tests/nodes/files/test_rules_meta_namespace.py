@@ -158,7 +158,7 @@ def test_a_snapshot_keeps_the_owner_of_the_root_and_is_refused_with_a_short_colu
     machine.put("/a")
     *first, last = machine.namespace.snapshot()
 
-    with pytest.raises(Corrupt, match="should have the same length"):
+    with pytest.raises(Corrupt, match="unequal numbers of names"):
         restored([*first, encode(msgspec.structs.replace(snapshots.decode_part(last), records=[]))])
 
 
@@ -233,7 +233,7 @@ def test_a_new_file_cannot_be_an_append(machine) -> None:
     put = machine.written(10, "")
     written = op.Written(put.inode, put.size, put.checksum, put.chunks)
 
-    with pytest.raises(BadCommit, match="must name an existing file, and the uploaded data"):
+    with pytest.raises(BadCommit, match="must refer to an existing file, and to the uploaded data"):
         machine.do(op.StoreFile(ANY, new_id, written, PLAIN, place=op.Place(ROOT, "a"), is_append=True))
 
 

@@ -314,7 +314,7 @@ def test_a_server_with_the_folder_of_another_is_refused(depot) -> None:
     depot.survey(C)
 
     assert depot.keeper.up() == [A, B]
-    assert "which belongs to store/0" in depot.events("server_refused")[0]["because"]
+    assert "belongs to store/0" in depot.events("server_refused")[0]["because"]
 
 
 @pytest.mark.parametrize("step", [-1, 1])

@@ -235,19 +235,19 @@ LATER = member("later", tarfile.SYMTYPE, linkname="/too")
 @pytest.mark.parametrize(
     ("members", "words"),
     [
-        ([member("out/new", content=b"1")], "to /too;"),
+        ([member("out/new", content=b"1")], "to /too,"),
         ([member("out/deep/new", tarfile.DIRTYPE)], "to /too/deep;"),
-        ([member("out/old", tarfile.SYMTYPE, linkname="nowhere")], "to /too;"),
-        ([member("up/too/new", content=b"1")], "to /too;"),
-        ([member("up/new", content=b"1")], "to /;"),
-        ([member("new", tarfile.LNKTYPE, linkname="out/old")], "to /too;"),
-        ([LATER, member("here/later/new", content=b"1")], "to /too;"),
-        ([member("later", tarfile.DIRTYPE), LATER, member("here/later/new", content=b"1")], "to /too;"),
+        ([member("out/old", tarfile.SYMTYPE, linkname="nowhere")], "to /too,"),
+        ([member("up/too/new", content=b"1")], "to /too,"),
+        ([member("up/new", content=b"1")], "to /,"),
+        ([member("new", tarfile.LNKTYPE, linkname="out/old")], "to /too,"),
+        ([LATER, member("here/later/new", content=b"1")], "to /too,"),
+        ([member("later", tarfile.DIRTYPE), LATER, member("here/later/new", content=b"1")], "to /too,"),
         (
             [member("here/later", tarfile.SYMTYPE, linkname="/too"), member("later/new", content=b"1")],
             "/to/later, which comes from the same archive",
         ),
-        ([LATER, member("dangling/new", content=b"1")], "to /too;"),
+        ([LATER, member("dangling/new", content=b"1")], "to /too,"),
     ],
 )
 def test_a_link_that_was_there_leads_no_member_out_of_the_folder(files, members, words):
@@ -304,7 +304,7 @@ def test_a_restore_holds_few_files_in_memory_and_waits_for_a_source_that_stalls(
         client.put = counted_put
         await tar.restore(client, Stalling(small + member("large", content=BYTES)[: READ_SIZE + 9_000]), "/")
 
-    with pytest.raises(UserError, match="files stored so far: 5"):
+    with pytest.raises(UserError, match="Files stored so far: 5"):
         files.run(work)
     assert max(sum(puts[:end]) for end in range(len(puts))) <= 2
     assert any(isinstance(message, WriteChunk) for _, message in files.cluster.asked)
@@ -539,7 +539,7 @@ def test_each_problem_is_one_line_with_its_path_and_the_first_gives_the_code(fil
     assert sorted(line.partition(";")[0] for line in lines) == [
         "/d/folder is a folder, but LOCAL/d/folder is not",
         "/d/odd: KeyError: 'bug'",
-        "/d/pipe: LOCAL/d/pipe is neither a file nor a folder nor a link",
+        "/d/pipe: the source LOCAL/d/pipe is not a regular file, a folder or a link",
         "first",
         "mine: unreadable",
         "second",

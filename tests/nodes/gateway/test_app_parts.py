@@ -269,7 +269,9 @@ def test_a_failed_start_names_its_errors_and_their_place_and_the_log_has_the_tra
             raise OSError("no database\nat all")  # noqa: B904
         yield
 
-    with pytest.raises(UserError, match=r"start: OSError: no database at all; after KeyError: 'DATABASE_URL'"):
+    with pytest.raises(
+        UserError, match=r"start: OSError: no database at all\. The error before that was KeyError: 'DATABASE_URL'"
+    ):
         calling(shop(lifespan=lifespan), None)
 
     assert [(event, fields["traceback"][:9]) for event, fields in events] == [("app_start_failed", "Traceback")]

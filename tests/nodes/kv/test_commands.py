@@ -96,7 +96,7 @@ def test_range_and_delete_take_the_same_keys_over_many_pages(
         assert terminal.run(f"delete {words}") == Shown(f"{len(keys.split())} deleted\n")
     assert terminal.run("range --limit 2 --keys-only") == Shown("c\nd\n")
     for words, meant in (("d ''", "END stands for all keys from d on"), ("'' d", "KEY stands for all keys before d")):
-        assert terminal.run(f"delete {words}") == Shown("", 2, f"an empty {meant}; add --yes to confirm")
+        assert terminal.run(f"delete {words}") == Shown("", 2, f"an empty {meant}; add --yes to delete them")
     assert terminal.run("delete d") == Shown("1 deleted\n")
     assert list(terminal.values()) == [b"c", b"e"]
     assert terminal.run("delete d") == Shown("0 deleted\n", 1)
@@ -107,8 +107,8 @@ def test_range_and_delete_take_the_same_keys_over_many_pages(
     ("line", "error"),
     [
         ("put '' 1", "the key must have at least one character"),
-        ("get a --read fresh", "--read takes linearizable, bounded, session, eventual, not 'fresh'"),
-        ("delete '' --prefix", "an empty prefix or range stands for all keys; add --yes to confirm"),
+        ("get a --read fresh", "--read must be one of linearizable, bounded, session, eventual; found 'fresh'"),
+        ("delete '' --prefix", "an empty prefix or range stands for all keys; add --yes to delete them"),
         (
             "elect chief me --follow",
             "cannot run for leader with --follow, which only watches the election; leave out --follow",

@@ -145,7 +145,7 @@ def test_a_folder_that_has_had_a_promise_never_counts_as_empty(file: str, says: 
         run(peer.start())
 
 
-@pytest.mark.parametrize(("has_snapshot", "cause"), [(False, ""), (True, ": snapshot.2 may be an older one")])
+@pytest.mark.parametrize(("has_snapshot", "cause"), [(False, ""), (True, r" \(snapshot.2 may be an old copy\)")])
 def test_the_first_missing_chosen_slot_is_named_with_its_likely_cause(has_snapshot: bool, cause: str) -> None:
     peer = begun()
     peer.save(LOW, {1: b"a"}, chosen=1)

@@ -92,7 +92,7 @@ def test_a_change_is_answered_when_all_live_replicas_have_saved_it_and_is_made_o
     leader, left_out, _ = leading(virtual)
     left_out.claims = {"kept": ALPHA - 1}
 
-    with pytest.raises(Unavailable, match="the acceptors were changed, but kv/1 has not saved that change yet"):
+    with pytest.raises(Unavailable, match="the acceptors were changed, but the change is not yet stored on kv/1"):
         virtual.ask(MEMBER, TWO)
     left_out.claims = {}
 

@@ -399,7 +399,7 @@ def test_where_the_members_are_gone_the_folder_is_refused() -> None:
     peer = saved()
     peer.disk.flip("journal.1", 100)
 
-    with pytest.raises(Corrupt, match="remove this folder, and the peer comes back as a learner"):
+    with pytest.raises(Corrupt, match="remove this folder and restart the peer, which then rejoins"):
         run(peer.start())
 
 
@@ -593,7 +593,7 @@ def test_a_peer_alone_refuses_damage_only_if_it_has_cost_entries() -> None:
         return run(storage.recover(list))
 
     assert start_alone(3).hard_state == HardState(4, "p2")
-    with pytest.raises(Corrupt, match="damage has cost entries"):
+    with pytest.raises(Corrupt, match="entries of the log are lost"):
         start_alone(4)
 
 

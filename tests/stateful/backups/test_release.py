@@ -89,7 +89,7 @@ def test_a_host_that_cannot_hold_gets_no_process_of_a_held_topology(tmp_path, mo
         assignment = replace(assigned(tmp_path, launched._instance), is_on_hold=True)
         await launched._engine.start(assignment, tmp_path / "out", lambda _report: None, lambda _code: None)
 
-    with pytest.raises(UserError, match="cannot hold its nodes"):
+    with pytest.raises(UserError, match="cannot keep nodes paused"):
         asyncio.run(main())
 
 

@@ -262,7 +262,7 @@ def test_a_replay_ends_without_a_verdict_when_its_debugger_is_left(record):
 def test_the_command_names_a_message_that_never_came_unless_it_cannot_replay_at_all(record, tmp_path, monkeypatch):
     monkeypatch.setattr(Player, "on_turn_end", DEEDS["rest"])
     record("count")
-    for kind, says in ((Player, r"the last of its 1 are players.Act \S+$"), (Actor, "is not durable any more")):
+    for kind, says in ((Player, r"1 in all, ending with players.Act \S+$"), (Actor, "is not durable any more")):
         project = Mock(kind_of=Mock(return_value=[kind]))
         with pytest.raises(UserError, match=says):
             replay_entity(ReplayRequest(project, tmp_path, "players:ada", None, [], print, 1, None, False))

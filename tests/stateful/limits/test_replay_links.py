@@ -35,8 +35,8 @@ nodes:
   entity: {kind: ./relinked.py:Entity, shards: 1, links: {crm: plain}}
 """
 CHANGES = {
-    "service: Ref[Ping]": "has no setting or link crm any more",
-    "crm: Ref[Ping]\n    size: int": "needs size, which the recording does not have",
+    "service: Ref[Ping]": "has no setting or link 'crm' any more",
+    "crm: Ref[Ping]\n    size: int": "needs the setting or link 'size', which the recording does not have",
 }
 
 
@@ -54,5 +54,5 @@ def test_a_replay_names_a_link_that_is_gone_and_a_setting_that_is_new(tmp_path):
         for target in ("plain", "entity:1"):
             done = tried("replay", target, "-t", str(launched.file), folder=tmp_path)
             assert done.returncode
-            assert f"{text}; replay {target} with the recorded code" in done.stderr
+            assert f"{text}. Replay {target} with the code that made the recording" in done.stderr
             assert "Traceback" not in done.stderr
