@@ -143,7 +143,7 @@ def test_a_damaged_file_is_named_and_replaces_nothing(files: MemoryFiles, size: 
 
 
 def test_the_error_of_a_cut_archive_counts_the_files_before_the_cut(files: MemoryFiles) -> None:
-    with pytest.raises(UserError, match="without an end-of-archive marker. Files stored so far: 2"):
+    with pytest.raises(UserError, match=r"without an end-of-archive marker[.] Files stored so far: 2"):
         restore(files, tar_of(("a", b"1"), ("b", b"2"), ("c", b"3"))[:2048], "/to")
 
     assert [item.name for item in files.list("/to")] == ["a", "b"]
