@@ -347,8 +347,8 @@ def read_link(name: str, annotation: Any, default: Any) -> ActorLink | None:
     if isinstance(sort, type) and issubclass(sort, Ref) and sort._is_limit:
         if many or isinstance(default, _LinkOptions):
             raise TypeError(
-                f"the link {name} is a Limit, which takes no options from `link(...)` and cannot have several "
-                f"targets: write `{name}: Limit`"
+                f"the link `{name}` has the type Limit. Such a link cannot have several targets or options from "
+                f"`link(...)`, so declare it simply as `{name}: Limit`"
             )
         return ActorLink(name, (), many, optional, drop=False, limit_class=sort)
     if sort is not Ref and sort is not Keyed:

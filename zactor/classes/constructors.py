@@ -167,12 +167,12 @@ def read_init(kind: type, names: Collection[str]) -> InitCall | None:
                 passed[each.name] = name
             elif each.default is each.empty and each.kind not in _VARIADIC and owner is owners[0]:
                 fix = (
-                    f"give it a default, or declare the setting `{each.name.lstrip('_')}: TYPE` and let the "
-                    "parameter accept a keyword argument of that name"
+                    f"Either give it a default, or declare the setting `{each.name.lstrip('_')}: TYPE` in the "
+                    "class body. zactor passes a setting as a keyword argument, so the parameter must accept one"
                 )
                 raise TypeError(
                     f"{_place_of_init(owner)} needs `{each.name}`, but that is not a setting or a link, so zactor has "
-                    f"no value to pass for this parameter; {fix}"
+                    f"no value to pass for this parameter. {fix}"
                 )
         if all(each.kind is not each.VAR_KEYWORD for each in parameters):
             break

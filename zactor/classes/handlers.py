@@ -215,7 +215,8 @@ def read_own_handlers(owner: type, known: OwnHandlers) -> OwnHandlers:
             if (other := names.setdefault(handler.message, name)) != name:
                 place = place_of(handler.function)
                 raise TypeError(
-                    f"{place}: {owner.__name__} handles {handler.message.__name__} twice: in {other} and in {name}"
+                    f"{place}: {owner.__name__} has two handlers for the message {handler.message.__name__}, the "
+                    f"methods `{other}` and `{name}`; keep only one of them"
                 )
     return own
 
@@ -358,8 +359,8 @@ def _read_override(method: ClassMethod, inherited: Handler) -> Handler:
         check(where, kind, returned)
     if inherited.takes_laters and method.is_async:
         raise TypeError(
-            f"{where} takes `laters`, so it must be a plain def that returns None: `laters` has one `Later` object for "
-            "each message of the batch, and the handler answers through these objects instead of returning a value"
+            f"{where} takes `laters`, so it must be a plain def that returns None. Such a handler answers each message "
+            "of the batch through that message's `Later` object in `laters`"
         )
     function = _function_of(method, kind, mode)
     return msgspec.structs.replace(inherited, function=function, mode=mode | (WITH_ENVELOPE if has_envelope else 0))
@@ -404,8 +405,8 @@ def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
     takes_laters = parameters[1:] == ["laters"]
     if takes_laters and (mode != SYNC or returned.bare is not type(None)):
         raise TypeError(
-            f"{where} takes `laters`, so it must be a plain def that returns None: `laters` has one `Later` object for "
-            "each message of the batch, and the handler answers through these objects instead of returning a value"
+            f"{where} takes `laters`, so it must be a plain def that returns None. Such a handler answers each message "
+            "of the batch through that message's `Later` object in `laters`"
         )
     envelope = WITH_ENVELOPE if parameters[1:] == ["envelope"] else 0
     handlers = []
@@ -462,7 +463,7 @@ def _check_form(where: str, method: ClassMethod, kind: type[Message[Any]]) -> No
     name = kind.__name__
     if is_stream(kind):
         if not method.yields and (method.is_async or never_runs(method.layers)):
-            raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
+            raise TypeError(f"{where} handles the message {name}, which is a Stream, so {_STREAM_FORM}")
     elif method.yields or never_runs(method.layers):
         stream = f"write class {name}(Stream[{type_name(kind.answer)}]) and `async def`"
         raise TypeError(
@@ -537,7 +538,7 @@ def _message_classes(where: str, parameter: str, annotation: Any, batch: int) ->
         if not (isinstance(kind, type) and issubclass(kind, Message)):
             fix = "" if element is None or batch else "; for a list of messages write @on(batch=32)"
             if isinstance(kind, TypeVar):
-                fix = "; write @on in the subclass that knows the class of the message"
+                fix = ", which is a type variable; write @on in the subclass that knows the actual message class"
             elif not fix and not batch and kind is not None:
                 fix = "; for plain parameters write @method"
             raise TypeError(f"{where}: `{parameter}` must be annotated with a Message class, not {kind}{fix}")
@@ -555,7 +556,7 @@ def _check_stream(
             "@on(concurrency=8)"
         )
     if not method.yields:
-        raise TypeError(f"{where} handles the Stream {name}; {_STREAM_FORM}")
+        raise TypeError(f"{where} handles the message {name}, which is a Stream, so {_STREAM_FORM}")
     if mode != INTERLEAVED:
         raise TypeError(f"{where} {_HOLDS_UP}; write @on(interleave=True) or @on(concurrency=8)")
     expected = type(None) if item_type(kind) is None else item_type(kind)
@@ -617,5 +618,5 @@ def _answered(annotation: Any) -> Any:
 def type_name(annotation: Any) -> str:
     """Return an annotation as an error shows it."""
     if annotation is inspect.Signature.empty:
-        return "nothing that is annotated"
+        return "an undeclared type (it has no return annotation)"
     return annotation.__name__ if isinstance(annotation, type) else str(annotation)

@@ -154,10 +154,10 @@ class _Signature:
         for each in self.parameters:
             self._check(each.name)
         for part in (part for part, hint in self.hints.items() if names_a_member(hint)):
-            fix = "write that type in quotes, or rename that method"
+            fix = "Write the type in quotes, or rename the method"
             raise TypeError(
-                f"{self.where}: the type of `{part}` is hidden by a method: the class defines a method with the same "
-                f"name as the type, so Python reads the annotation as that method; {fix}"
+                f"{self.where}: the type of `{part}` is hidden by a method of the same name as the type, so Python "
+                f"reads the annotation as that method. {fix}"
             )
 
     def _hints(self) -> dict[str, Any]:
@@ -315,7 +315,7 @@ def _give_function_its_defaults(signature: _Signature, defaults: dict[str, Any])
         elif value is not _NO_DEFAULT:
             by_position.append(value)
         elif by_position:
-            fix = "give it `default=`, or write `*,` before it"
+            fix = "add `default=` to its `field(...)`, or write `*,` before it to make it keyword-only"
             raise TypeError(
                 f"{signature.where}: `{each.name}` has no default, but an earlier parameter has a default; {fix}"
             )
@@ -423,7 +423,9 @@ def method(
     wire: str | None = None,
     shield: bool = False,
 ) -> MethodDecorator: ...
-@checks_arguments("write @method alone, or with a name as @method(wire=...); for a class of messages write @on")
+@checks_arguments(
+    "write @method alone, or @method(wire=...) to name its message. To handle an existing Message class, use @on"
+)
 def method(
     function: Any = None,
     /,
@@ -465,7 +467,9 @@ def method(
 
     def mark(handler: Any) -> MessageMethod:
         if isinstance(handler, property):
-            raise TypeError(f"{place_of(handler.fget)}: a method cannot be a property; remove one of the decorators")
+            raise TypeError(
+                f"{place_of(handler.fget)}: a function with @method cannot be a property; remove @method or @property"
+            )
         if not callable(handler) and not isinstance(handler, classmethod):
             raise TypeError(
                 f"@method must decorate a `def`, but got a {type(handler).__name__}; remove the decorator below @method"
@@ -541,8 +545,10 @@ def _check_calls_by_class(classes: list[type], names: dict[str, Any]) -> None:
     pairs = {(owner.__name__, name) for owner, name, member in members if type(member) is MessageMethod}
     for code in _codes_of(classes):
         for owner, name, line in calls_with(code.co_varnames[0], pairs, code):
-            what = f"{owner}.{name}(...) makes a message, and does not run the method"
-            raise TypeError(f"{code.co_filename}:{line}: {what}; write super().{name}(...) or self.{name}(...)")
+            what = f"{owner}.{name}(...) makes a message instead of running the method, since `{name}` has @method"
+            raise TypeError(
+                f"{code.co_filename}:{line}: {what}. To run it, write super().{name}(...) or self.{name}(...)"
+            )
 
 
 def _codes_of(classes: list[type]) -> list[CodeType]:

@@ -36,7 +36,7 @@ _PLACES = {
 def unknown_option(what: str, name: str, known: Collection[str]) -> TypeError:
     """Return the error for an option that a decorator or a class, which `what` names, does not take."""
     if name in _PLACES:
-        return TypeError(f"{what} cannot take {name}; write it {_PLACES[name]}")
+        return TypeError(f"{what} cannot take the option `{name}`; write it {_PLACES[name]}")
     return TypeError(f"{what} has no option {name!r}.{did_you_mean(name, known)} The options are: {', '.join(known)}.")
 
 

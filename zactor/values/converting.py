@@ -85,7 +85,7 @@ class WrongValueError(Exception):
 
     def as_warning(self) -> str:
         """Return the text of an error that was tolerated."""
-        return f"{self} (zactor goes on, as earlier versions did)"
+        return f"{self} (this is only a warning: zactor still accepts the value, as earlier versions did)"
 
 
 class RereadValue(WrongValueError):

@@ -35,7 +35,7 @@ def decode_text(content: bytes, name: str | Path = "standard input") -> str:
         return text_of(content).replace("\r\n", "\n")
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
-        fix = "save it as UTF-8, if it is Windows-1252 (ANSI) or Latin-1 now"
+        fix = "save it as UTF-8 (its present encoding may be Windows-1252, also called ANSI, or Latin-1)"
         found = error.object[error.start]
         raise UserError(f"{name}:{line}: expected UTF-8, found the byte {found:#04x}; {fix}") from None
 
