@@ -111,7 +111,7 @@ class Candidacy:
         if not self.is_wary or not copy.placement.is_informed:
             return
         if copy.storage.doubt is EndDoubt.TORN and copy.now_ns() >= self._patient_ns:
-            because = "the end of the journal is incomplete, and a copy that may have the rest does not answer"
+            because = "the end of the log is incomplete, and a replica that may have the rest does not answer"
             copy.log.warning(
                 "torn_end_given_up",
                 shard=copy.shard,

@@ -160,7 +160,7 @@ class Scrubber:
             found = None
         assert folder.memory is not None, "only a member scrubs"
         if found != folder.memory and not copy.is_busy:
-            because = f"the file {COPY} is damaged or missing"
+            because = f"the file `{COPY}` is damaged or missing"
             copy.log.error(
                 "file_damaged",
                 shard=copy.shard,

@@ -385,7 +385,8 @@ def plan_recovery(census: Census, wall_ns: int, *, may_be_empty: bool) -> list[S
     if empty and not may_be_empty:
         start = f"start {census.listing(census.silent_ns)}, " if census.silent_ns else ""
         raise Refused(
-            f"nothing was changed: no reachable process has a copy of {shards_text(empty)} of {census.node}; "
-            f"{start}restore a backup, or discard those entities with: zactor state recover {census.node} --empty"
+            f"nothing was changed: no reachable process has a copy of {shards_text(empty)} of {census.node}. "
+            f"You can {start}restore a backup, or discard all entities of the missing shards with: "
+            f"zactor state recover {census.node} --empty"
         )
     return plan

@@ -49,8 +49,10 @@ def check_stored_state(home: Home, topology: Topology, consent: Consent, say: Ca
         if "NOTIFY_SOCKET" in os.environ:  # nobody is there to decide, and the other entities and nodes are needed
             say(f"calls to these entities will fail: {objection}" if instance.keyed else objection)
         else:
-            choice = "let the calls to these entities fail" if instance.keyed else "start it anyway"
-            hint = f"or {choice}: {command_name()} up --adopt-state {instance.node}"
+            choice = (
+                "start it anyway, and let the calls to these entities fail" if instance.keyed else "start it anyway"
+            )
+            hint = f"fix the node's code, or {choice}: {command_name()} up --adopt-state {instance.node}"
             raise Refused(f"nothing was started: {objection}\n{hint}")
 
 

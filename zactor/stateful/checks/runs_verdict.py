@@ -38,4 +38,5 @@ class RunsVerdict(msgspec.Struct, frozen=True):
 
 def refusal_of_losses(losses: list[str], command: str) -> str:
     """Return why a command, such as `up`, does not go on without `--yes`."""
-    return "\n".join([*losses, f"put the old retention back; or erase them: {command_name()} {command} --yes"])
+    hint = f"put the old retention back, or confirm the erasure with: {command_name()} {command} --yes"
+    return "\n".join([*losses, hint])

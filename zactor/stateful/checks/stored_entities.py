@@ -147,8 +147,8 @@ class EntityTrial:
         if (hint := hint_for_timers(node, because)) or not self._may_upgrade:
             return text + hint
         return (
-            f"{text}\n{share} may still need an old name or an `upgrade` that you have removed: "
-            f"while the code with it runs, rewrite them by `{command_name()} state upgrade {node}`"
+            f"{text}\n{share} may still need an old name or an `upgrade` that you have removed. "
+            f"If so, run the previous code, and convert the entities with `{command_name()} state upgrade {node}`"
         )
 
 

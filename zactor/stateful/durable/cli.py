@@ -401,7 +401,7 @@ def restore(
             for piece in pieces_of(content):
                 await client.ask(node, piece, timeout_s)
         except Refused as problem:
-            raise Refused(f"the restore was refused, so {node} keeps its present state: {problem}") from None
+            raise Refused(f"the restore was refused, so {node} keeps its present state. Cause: {problem}") from None
         except (AskTimeout, ConnectionLost) as problem:
             raise OutcomeUnknown(
                 f"the restore was not confirmed ({problem}), "

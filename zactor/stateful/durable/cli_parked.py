@@ -43,7 +43,8 @@ async def give_back(client: TopologyClient, name: str, timeout_s: float, *, drop
         raise Refused(f"{name} stays parked: {problem}") from None
     except ConnectionLost as problem:
         raise Refused(
-            f"{node} stopped during the request, so {name} may have been handled, or may still be parked: {problem}"
+            f"the node {node} stopped during the request, so the message {name} may have been handled, "
+            f"or may still be parked. Cause: {problem}"
         ) from None
 
 

@@ -292,7 +292,7 @@ def _make_keyed(kind: type[Actor]) -> None:
     annotated = {name for base in kind.__mro__ for name in written_annotations(base)}
     for name, value in _KEYED.items():
         if name in annotated or inspect.getattr_static(kind, name, value) is not value:
-            raise TypeError(f"{kind.__name__} has {name}, but a keyed actor {_OWN['tell']}")
+            raise TypeError(f"{kind.__name__} defines `{name}`, but a keyed actor {_OWN['tell']}")
         setattr(kind, name, value)
 
 
@@ -413,7 +413,10 @@ def _check_code(kind: type[Actor], members: dict[str, Any]) -> None:
     for code in codes:
         if code.co_flags & inspect.CO_COROUTINE:
             where = f"{code.co_filename}:{code.co_firstlineno}: {code.co_qualname}"
-            raise TypeError(f"{where} is async, but a durable actor cannot wait; write a Workflow, or {BESIDE}")
+            raise TypeError(
+                f"{where} is async, but a durable actor cannot wait; write a Workflow, or let a separate plain "
+                "(non-durable) actor do the waiting and send the result to the durable actor"
+            )
     for handler in kind._handlers.values():
         if handler.mode & ~WITH_ENVELOPE != SYNC:
             where = f"{place_of(handler.function)}: {kind.__name__}.{handler.function.__name__}"
@@ -434,7 +437,8 @@ def _check_messages(kind: type[Actor]) -> None:
 def _check_message(kind: type, message: Any) -> None:
     if message is Opaque:
         raise TypeError(
-            f"{kind.__name__} uses Opaque (undecoded) messages, but a durable actor must decode every message; {BESIDE}"
+            f"{kind.__name__} uses Opaque (undecoded) messages, but a durable actor must decode every message; "
+            "handle Opaque messages in a separate plain (non-durable) actor"
         )
     for each in (message, *arms_of(getattr(message, "answer", None))):
         if isinstance(each, type) and byte_fields(each):

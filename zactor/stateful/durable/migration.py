@@ -128,5 +128,5 @@ def generations_in(records: list[bytes]) -> dict[str, int]:
         for record in records:
             found |= msgspec.msgpack.decode(record, type=dict[str, int])
     except UNDECODABLE as problem:
-        raise Corrupt(f"{NODES}: a record cannot be read: {problem}") from None
+        raise Corrupt(f"a record in the state file `{NODES}` cannot be read: {problem}") from None
     return found

@@ -268,16 +268,16 @@ def check_steps(actor: Any) -> None:
             link, *_ = row["limit"]
             hint = f"keep the link {link}, or another link to {limit.node}, until the step has ended"
             raise Refused(
-                f"the unfinished step {name} could not continue: "
-                "it needs a Limit node (a rate or concurrency limiter), but the actor no longer links to that node; "
+                f"the unfinished step {name} needs a Limit node (a rate or concurrency limiter), "
+                "but the actor no longer links to that node. So that the step can continue, "
                 f"{hint}"
             )
         if _handler_of(actor._cell, row) is None:
             _, _, then = row["then"].rpartition(".")
-            hint = f"keep the handler until the step has ended; if the class has a new name, write {then} = NewName"
+            hint = f"Keep the handler until the step has ended. If you renamed the message, write {then} = NewName"
             raise Refused(
                 f"the unfinished step {name} will report its result with the message {then}, "
-                f"which no longer has a handler: {hint}"
+                f"which no longer has a handler. {hint}"
             )
 
 

@@ -82,5 +82,7 @@ async def key_batches(ask: AskShard, node: str, prefix: str, after: str) -> Asyn
 def raise_for_damage(node: str, damage: list[str]) -> None:
     """Raise `Corrupt` if a listing has left out the keys of damaged blocks. `damage` describes these blocks."""
     if damage:
-        more = f"; and {len(damage) - 1} more" if len(damage) > 1 else ""
-        raise Corrupt(f"some keys of {node} are missing in this list: {damage[0]}{more}; restore a backup to get them")
+        more = f" (other damaged blocks: {len(damage) - 1})" if len(damage) > 1 else ""
+        raise Corrupt(
+            f"some keys of {node} are missing in this list: {damage[0]}{more}; restore a backup to get those keys"
+        )

@@ -81,7 +81,7 @@ class DealtSave:
                     listed.pop(row, None)
             except Corrupt as problem:
                 cause = f"the purged entities of {name} cannot be removed from the backup's state"
-                raise UserError(f"nothing was restored, because {cause}: {problem}") from None
+                raise UserError(f"nothing was restored, because {cause}. Cause: {problem}") from None
             if listed:
                 found[name] = list(itertools.starmap(ListedPurge, listed.items()))
         return found

@@ -186,9 +186,9 @@ class EntityReplay(EntityTap, IdleTap):
         return own == {name: tuple(value) if value.__class__ is list else value for name, value in found.items()}
 
     def _make(self, kind: type[Actor], stay: EntityStay) -> None:
-        for what, value in (("its state", stay.values), ("its settings and links", stay.given)):
+        for what, value in (("the entity's state", stay.values), ("the entity's settings and links", stay.given)):
             if isinstance(value, LostValue):
-                raise _NotKept(f"the recording does not have {what}: {value.because}")
+                raise _NotKept(f"the recording does not have {what} ({value.because})")
         if self._entity is None or stay.given != self._given:
             shard = self._new_shard(kind, stay)
         else:
@@ -269,7 +269,7 @@ class EntityReplay(EntityTap, IdleTap):
     def _message(self, each: EntityInput) -> Message[object]:
         what = f"{each.wire} {format_id(each.id)}"
         if isinstance(each.body, LostValue):
-            raise _NotKept(f"the recording does not have {what}: {each.body.because}")
+            raise _NotKept(f"the recording does not have the message {what} ({each.body.because})")
         handler = self._entity.cell.kind._wires.get(each.wire)
         if handler is None:
             raise Differs("an input", what, "the class has no handler for this message")
@@ -281,7 +281,7 @@ class EntityReplay(EntityTap, IdleTap):
                 "the fields of the message's class have changed since the recording; replay with the recorded code",
             )
         if any(isinstance(piece, ElidedBytes | ElidedPiece) for piece in each.pieces):
-            raise _NotKept(f"the recording lacks the arrays of {what}: only their length and checksum were recorded")
+            raise _NotKept(f"the recording has only the length and checksum of the arrays in the message {what}")
         try:
             message: Message[Any] = put_together(partial(read, handler.decode, handler.message), each.body, each.pieces)
         except Exception as problem:

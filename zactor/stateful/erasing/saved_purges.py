@@ -57,7 +57,7 @@ def purges_in_state(home: Home, topology: Topology) -> PurgeLists:
 
 
 def _unreadable(node: str, because: object) -> UserError:
-    return UserError(f"the list of purges of {node} cannot be read: {because}")
+    return UserError(f"the list of purged entities of the node {node} cannot be read. Cause: {because}")
 
 
 def receivers_in_save(state: Path, saved: StateSurvey) -> Iterator[str]:

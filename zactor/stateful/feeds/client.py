@@ -117,7 +117,7 @@ class FeedCursor:
         retries = AskRetries(None, _is_repeated)
         while True:
             if client._fresh_connection().is_over:
-                raise ConnectionLost(f"{address}: its topology was stopped", "not sent")
+                raise ConnectionLost(f"cannot follow {address}: its topology was stopped", "not sent")
             try:
                 if self._has_begun:
                     page = await self._polls.next_page(client, self._place)

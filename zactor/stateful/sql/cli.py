@@ -71,7 +71,7 @@ def _format_of(form: str | None, file: Path | None, *, as_json: bool) -> str:
     if as_json and form not in (None, "json"):
         raise UserError(f"--json and --format {form} contradict each other; give one of them")
     if file is not None and (file.is_dir() or not file.parent.is_dir()):
-        raise UserError(f"{file}: cannot be written: name a file in a folder that exists")
+        raise UserError(f"cannot write the output to {file}: name a file in a folder that exists")
     is_stream = file is None or is_no_file(file)
     by_file = "table" if file is None or is_stream else BY_SUFFIX.get(file.suffix.lower())
     form = "json" if as_json else form or by_file

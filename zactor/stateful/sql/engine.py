@@ -161,7 +161,9 @@ class QueryEngine:
         if "authoriz" in text or "unsafe use" in text or near.lower() in ("insert", "update", "delete", "replace"):
             return UserError(f"{text}; {_ONLY_READS}")
         if near == "-" or near.isalpha():
-            return UserError(f'{text}; a name that is an SQL keyword, or has a hyphen, needs double quotes: "order"')
+            return UserError(
+                f'{text}. A name that is an SQL keyword, or has a hyphen, needs double quotes, for example "order"'
+            )
         return UserError(text)
 
     def _no_column(self, name: str, database: QueryDatabase) -> str:

@@ -54,8 +54,8 @@ class RunningState:
         book = self._client.book
         if book.rights is not None and not book.rights.may_query:
             raise Forbidden(
-                f"{book.rights.refusal('query', 'the state')}; "
-                "create another key with `zactor key new` and the option --may query"
+                f"{book.rights.refusal('query', 'the state')}. "
+                "To run queries, create another key with `zactor key new` and the option --may query"
             )
         return sorted({*book.sharded, *(name.partition("/")[0] for name in book.durable)})
 

@@ -259,7 +259,7 @@ class SqlStatement:
             self.values.append(given[name])
             tokens[index] = token._replace(text=f"?{len(self.values)}")
         if isinstance(parameters, Sequence) and len(parameters) > highest:
-            raise UserError(f"the statement takes {highest} parameters, but got {len(parameters)}")
+            raise UserError(f"too many parameters: the statement takes {highest}, but got {len(parameters)}")
         return tokens
 
 

@@ -61,8 +61,8 @@ class TimeFunctions:
             return self._now
         text = moment_in(time) if isinstance(time, str) else None
         if text is None:
-            hint = "write local_time(time, 'Europe/Berlin'), and for seconds datetime(seconds, 'unixepoch') as the time"
-            raise UserError(f"local_time got {time!r:.60}, which is not a time; {hint}")
+            hint = "convert Unix seconds first, as in local_time(datetime(seconds, 'unixepoch'), 'Europe/Berlin')"
+            raise UserError(f"local_time got {time!r:.60}, which is not a date and time in text form; {hint}")
         return datetime.fromisoformat(text).replace(tzinfo=UTC)
 
     def _note_null(self, name: str, *arguments: SqlValue) -> None:

@@ -95,10 +95,10 @@ class RunCheck:
                 name = wire.rpartition(".")[2]
                 kind = type(self._entity).__name__
                 hint = (
-                    "keep the `receive` call for this signal; or, to leave the signal unread, write "
+                    "Keep the `receive` call for this signal. Or, to leave the signal unread, write "
                     f"`signals = ({name},)` in {kind}"
                 )
-                raise UnreadableRun(f"the signal {name} is still queued, but {kind} no longer accepts it: {hint}")
+                raise UnreadableRun(f"the signal {name} is still queued, but {kind} no longer accepts it. {hint}")
 
     def _replay(self, run: StoredRun, tables: RunTables) -> None:
         """Raise `RunDiffers`. An argument counts as changed only if a second replay computes the same new value."""

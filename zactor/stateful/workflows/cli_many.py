@@ -73,7 +73,7 @@ def kept_pause(address: str) -> Refused:
     """Return the error for a run that `has_kept_pause`."""
     return Refused(
         f"the step still waits for its retry delay to end. Either manual retries have already added {FORCED_MAX:,} "
-        f"attempts to this run, which is the limit, or {too_old(address)}"
+        f"attempts to this run, which is the limit, or the node {too_old(address)}"
     )
 
 

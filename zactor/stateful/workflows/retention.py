@@ -66,7 +66,10 @@ class RetentionLoss:
             parts.append(f"the signals for {counted(self._unstarted_count, 'unstarted run')}")
         if not parts:
             return ""
-        return f"{self._subject()} erases {' and '.join(parts)} at once, and a repeated start then runs again"
+        return (
+            f"{self._subject()} erases {' and '.join(parts)} at once. "
+            "If a client repeats the start of an erased run, the workflow runs again"
+        )
 
     def warning(self) -> str:
         """Return a sentence about the runs that stay for now, and for less time than before; or ""."""

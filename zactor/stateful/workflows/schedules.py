@@ -130,7 +130,10 @@ def check_schedules(kind: type, first: tuple[type[Message[Any]], ...], place: st
         elif len(name.encode()) > NAME_SIZE_MAX:
             problem = f"its name has more than {NAME_SIZE_MAX} bytes: choose a shorter one"
         elif len(settings := _settings_with(kind, schedule.cron)) > 1:
-            problem = f"its Cron is the default of {' and '.join(settings)}: write a Cron(...) of its own for each"
+            problem = (
+                f"the settings {' and '.join(settings)} share its Cron object as their default, so it is unclear "
+                "which setting applies. Write a separate Cron(...) for each setting"
+            )
         elif first and type(schedule.message) not in first:
             expected = " or ".join(each.__name__ for each in first)
             problem = f"its message is a {type(schedule.message).__name__}, and `run` takes {expected}"

@@ -214,7 +214,7 @@ class Workflow(Actor):
         signals = dict.fromkeys((*signals_in(own), *message_classes(tuple(declared))))
         for kind in signals:
             if not (isinstance(kind, type) and issubclass(kind, Message)) or kind.answer not in (None, type(None)):
-                hint = "a signal has no answer: declare it as a Message[None]"
+                hint = "a signal must be a message without an answer: declare it as a Message[None]"
                 raise TypeError(f"{cls.__name__} receives {getattr(kind, '__name__', kind)}, but {hint}")
         cls._signal_classes = frozenset(signals)
         functions = dict.fromkeys((*cls._first, *signals), handlers.take_message) | handlers.HANDLERS
@@ -588,13 +588,13 @@ def _check_members(kind: type, own: list[type]) -> None:
 def _check_query(kind: type, handler: Handler, *, is_taken: bool) -> None:
     """Raise TypeError unless a handler is a query: a plain `def` that answers a message which `run` does not take."""
     message = handler.message.__name__
-    signal = "to change the run, receive the message in `run` with await self.receive(...)"
+    signal = "To change the run instead, receive the message in `run` with await self.receive(...)"
     if handler.message.answer in (None, type(None)):
-        problem = f"{message} has no answer: give it one, as in Message[int]; or {signal}"
+        problem = f"{message} has no answer. Declare an answer type, as in Message[int]. {signal}"
     elif is_taken:
         problem = f"the workflow already uses {message}: give the query a message of its own"
     elif handler.mode & ~WITH_ENVELOPE != SYNC or handler.is_pooled or is_stream(handler.message):
-        problem = f"this handler could wait: write a plain `@on def`; or {signal}"
+        problem = f"this handler could wait: write a plain `@on def`. {signal}"
     else:
         return
     where = f"{place_of(handler.function)}: {kind.__name__}.{handler.function.__name__}"
