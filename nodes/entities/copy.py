@@ -633,7 +633,7 @@ class ShardCopy(CopyHost):
         source = self.parts.roster.source_of(message.lineage, envelope.sender)
         if not source:
             raise Refused(
-                f"{self.ref.name} cannot send data to repair a damaged replica of this shard: either the two "
+                f"{self.ref.name} cannot send data to repair a damaged replica of this shard. Either the two "
                 "replicas belong to different replica groups, or this replica has been superseded"
             )
         return await self.repair.give(message, source)

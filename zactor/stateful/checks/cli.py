@@ -102,7 +102,9 @@ def upgrade(
             async for progress in upgrade_node(partial(client.ask, timeout_s=timeout_s), node):
                 line.show(f"{progress.node}: {progress.seen:,} of {progress.stored:,} done")
         except Unhandled:
-            raise Refused(f"{node} runs an older zactor; restart it first: {command_name()} restart {node}") from None
+            raise Refused(
+                f"the node {node} runs an older zactor; restart it first: {command_name()} restart {node}"
+            ) from None
         except Failure as problem:
             hint = "run the same command again to rewrite the rest"
             raise OutcomeUnknown(f"{node} is only partly upgraded: {problem}; {hint}") from None

@@ -388,7 +388,7 @@ def restore(
         content = sys.stdin.buffer.read() if path == STANDARD else path.read_bytes()
         read_copy(content)
     except OSError as problem:
-        raise UserError(f"{path}: cannot be read: {problem.strerror}") from None
+        raise UserError(f"cannot read the file {path}: {problem.strerror}") from None
     except Corrupt as problem:
         raise UserError(f"{source}: {problem}") from None
     if not yes:
