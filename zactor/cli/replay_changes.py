@@ -146,11 +146,14 @@ class ChangeReport:
     def _say_gaps(self) -> None:
         unfollowed = list(self.watch.unfollowed().items())
         for path, because in unfollowed[:UNFOLLOWED_MAX]:
-            say(f"not followed: {shown_path((path,))}, since {because}")
+            say(f"changes of the value `{shown_path((path,))}` cannot be tracked, since {because}")
         if len(unfollowed) > UNFOLLOWED_MAX:
-            say(f"not followed: {len(unfollowed) - UNFOLLOWED_MAX} more values")
+            say(f"changes of {len(unfollowed) - UNFOLLOWED_MAX} more values cannot be tracked either")
         if self.watch.is_open and self.watch.last is not None and self.watch.last.sort == "restart":
-            say(f"not followed: the restart at {self._texts.time(self.watch.last)}, since its on_start never returned")
+            say(
+                f"the changes made by the actor's restart at {self._texts.time(self.watch.last)} are not shown, "
+                "since `on_start` never returned"
+            )
 
 
 def _change_fields(change: Change) -> dict[str, str | None]:

@@ -225,7 +225,7 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
         because = harmless(recording.ended_early)
         sys.stdout.write(f"  the recording has ended early, so nothing is known of later inputs: {because}\n")
     if outcome.unkept and outcome.difference is None:
-        sys.stdout.write(f"  the recording lacks an input: {harmless(outcome.unkept)}\n")
+        sys.stdout.write(f"  no output differs, but the recording is incomplete: {harmless(outcome.unkept)}\n")
     sys.stdout.writelines(f"  failed at {harmless(each)}\n" for each in outcome.failures)
     if (more := outcome.failure_count - len(outcome.failures)) > 0:
         sys.stdout.write(f"  and {more} more times; see them with: --log error\n")
@@ -237,9 +237,9 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
     if difference is None:
         return code
     if outcome.unkept:
-        say(f"{outcome.node} cannot be checked beyond this point: {outcome.unkept}")
+        say(f"the replay cannot check the actor {outcome.node} any further: {outcome.unkept}")
     is_missing = outcome.unkept and difference.output == "an input"
-    sys.stdout.write("an input was not kept\n" if is_missing else f"{harmless(difference.output)} differs\n")
+    sys.stdout.write("the replay stopped early\n" if is_missing else f"{harmless(difference.output)} differs\n")
     for name in ("handling", "where") if is_missing else ("recorded", "replayed", "handling", "where"):
         value = getattr(difference, name)
         if value:

@@ -111,7 +111,10 @@ class OutputComparison:
     def _missing(self, number: int) -> None:
         known = self._story.sent[number]
         raise Differs(
-            f"{known.wire} {format_id(number)} to {known.to}", recorded_text(known), "it is not sent", known.cause
+            f"{known.wire} {format_id(number)} to {known.to}",
+            recorded_text(known),
+            "the actor does not send this message",
+            known.cause,
         )
 
     def look_for_missing(self, ends: int | None) -> None:
@@ -125,7 +128,7 @@ class OutputComparison:
         for number, answers in self._story.answers.items():
             if number in fed and answers:
                 raise Differs(
-                    f"the answer to {format_id(number)}", recorded_text(answers[0]), "it is not answered", number
+                    f"the answer to {format_id(number)}", recorded_text(answers[0]), "the actor does not answer", number
                 )
 
     def answer(self, cell: Cell, ask: RemoteAsk, value: Any, error: BaseException | None) -> None:

@@ -71,7 +71,9 @@ class InputDecoder:
                 )
             return read_for(handler, fed.body, blobs)
         except Exception as problem:
-            raise Differs("an input", f"{fed.wire} {format_id(fed.id)}", f"it cannot be decoded: {problem}") from None
+            raise Differs(
+                "an input", f"{fed.wire} {format_id(fed.id)}", f"the current code cannot decode this message: {problem}"
+            ) from None
 
     def result(self, wait: Wait, row: ResultRow) -> tuple[Any, BaseException | None]:
         """Return (value, error) for an ask or an operation. Raises `Differs` for an answer that cannot be read."""
@@ -83,10 +85,10 @@ class InputDecoder:
             if isinstance(found, ElidedBytes):
                 content = read_again(self._state_folder, wait.operation, found)
                 if content is None:
-                    self._note_unkept(f"a read of {len(found)} bytes")
+                    self._note_unkept(f"a read returned {len(found)} bytes")
                 found = found if content is None else content
             elif found.__class__ is list and (piece := _elided_in(found)) is not None:
-                self._note_unkept(f"an item brought {len(piece)} bytes")
+                self._note_unkept(f"an item of a stream or generator had {len(piece)} bytes")
             return tuple(found) if isinstance(wait.operation, List) else found, None
         kind: Any = wait.message.__class__
         load = None
@@ -116,7 +118,11 @@ class InputDecoder:
         try:
             return read_answer(kind, Raw(body), tuple(blobs), mark, None), None
         except Exception as problem:
-            raise Differs(f"the answer to {format_id(wait.id)}", "an answer", f"it cannot be read: {problem}") from None
+            raise Differs(
+                f"the answer to {format_id(wait.id)}",
+                "the actor receives an answer",
+                f"the current code cannot decode that answer: {problem}",
+            ) from None
 
     def _thawed(self, value: Any) -> Any:
         try:
@@ -133,12 +139,16 @@ class InputDecoder:
         for piece in pieces:
             if isinstance(piece, ElidedBytes):
                 is_too_large = sum(map(len, pieces)) > FULL_KEPT_BYTES
-                self._note_unkept(f"{what} brought {len(piece)} bytes of bulk", is_too_large=is_too_large)
+                self._note_unkept(f"{what} carried {len(piece)} bytes of bulk data", is_too_large=is_too_large)
         return pieces
 
     def _note_unkept(self, text: str, *, is_too_large: bool = False) -> None:
-        hint = "no recording keeps more than 8 MiB of it" if is_too_large else "keep all of it with `record: full`"
-        self.unkept = self.unkept or f"{text}, of which only length and checksum were kept; {hint}"
+        hint = (
+            "A recording never stores such data above 8 MiB"
+            if is_too_large
+            else "To record such data, set `record: full`"
+        )
+        self.unkept = self.unkept or f"{text}, but only their length and checksum were recorded. {hint}"
 
 
 def _elided_in(items: list[Any]) -> ElidedBytes | None:

@@ -263,7 +263,7 @@ class Replay(IdleTap):
                 stopped_at = self._state() or "it has no attributes"
         if difference is not None and Secret.blanks_used > self._comparison.blanks_used:
             self._decoder.unkept = (
-                self._decoder.unkept or "it has revealed or compared a Secret, and secrets are never recorded"
+                self._decoder.unkept or "the actor revealed or compared a Secret, and secrets are never recorded"
             )
         if difference is not None and self._has_reached_damage():
             self._decoder.unkept = ""  # the value was recorded, and is missing because of the damage
@@ -427,8 +427,8 @@ class Replay(IdleTap):
                 if self._has_reached_damage():
                     raise self._damaged_input(f"{lost} is missing from the recording ({value.because})")
                 if cell.durable is not None and cell.state == "starting":
-                    limits = "`record: ring` keeps 1 MiB, and `record: full` 8 MiB"
-                    self._decoder.unkept = f"its state was not kept, since it is {value.because}; {limits}"
+                    limits = "`record: ring` records a state of up to 1 MiB, and `record: full` up to 8 MiB"
+                    self._decoder.unkept = f"the actor's state was not recorded ({value.because}). {limits}"
                 self._decoder.unkept = self._decoder.unkept or f"{lost} could not be recorded ({value.because})"
                 # A replay can go on without the result of a call: a stand-in raises only if the handler uses it.
                 if what != "settle" or named(ResultRow, values).how != "value":

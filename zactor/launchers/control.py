@@ -514,8 +514,10 @@ def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callab
                     raise Late(answer.because) if answer.late else UserError(_with_advice(answer.because))
                 on_reply(answer)
     except TimeoutError:
-        later = "it may still carry out this request later"
-        raise Unreachable(f"the launcher of {home.name} does not answer: it is busy or hangs; {later}") from None
+        later = "The launcher may still carry out this request later"
+        raise Unreachable(
+            f"the launcher of {home.name} does not answer, because it is busy or hangs. {later}"
+        ) from None
     except (ConnectionError, msgspec.DecodeError):
         pass  # the launcher ended, perhaps within a line
     raise Unreachable(f"{home.name} stopped before the request was finished")
@@ -526,7 +528,10 @@ def _with_advice(refusal: str) -> str:
     if f"the state has format {STATE_FORMAT}, this zactor reads" not in refusal:
         return refusal
     command = command_name()
-    return f"{refusal}\n  the launcher or a host still runs the older zactor; upgrade it, then: {command} down, and up"
+    return (
+        f"{refusal}\n  The launcher or a host still runs an older version of zactor. Upgrade zactor there. "
+        f"Then run `{command} down` and `{command} up`"
+    )
 
 
 def _connected(home: Home) -> socket.socket:

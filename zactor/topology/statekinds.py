@@ -49,18 +49,33 @@ def misfit(node: str, stored: str, spec: NodeSpec | Instance) -> str:
         shards = stored_shards(stored)
         wanted_shards = stored_shards(wanted)
         return (
-            f"{node} was stored with `shards: {shards}`, and the topology says {wanted_shards}; set it back, or "
-            "redistribute the keys: `zactor down`, `zactor save DIR` and `zactor restore DIR`, each with `-t FILE`"
+            f"the state of the node {node} was stored with `shards: {shards}`, but the topology now has "
+            f"`shards: {wanted_shards}`. Set `shards` back to {shards}, or redistribute the keys over the new shards. "
+            "To redistribute them, run `zactor down`, `zactor save DIR` and `zactor restore DIR`, each with `-t FILE`"
         )
     if stored.startswith(KEYED):
-        return f"{node} has the state of entities, and its class is not keyed; put keyed=True back, or rename the node"
+        return (
+            f"the node {node} has stored a state for each key, but its class is not keyed any more. "
+            "Put `keyed=True` back on the class, or rename the node"
+        )
     if wanted.startswith(KEYED):
-        return f"{node} has a state without keys, and its class is keyed; give the keyed node another name"
+        return (
+            f"the node {node} has a state without keys, and its class is keyed now. "
+            "A keyed class cannot use that state, so give the node another name"
+        )
     if stored == COPIES:
-        fix = "write `copies: 1` to keep it in one process" if spec.durable else "put its durable class back"
-        return f"{node} has its state in copies, and the topology has no `copies`; {fix}"
+        fix = (
+            "To run the node in one process, set `copies: 1`"
+            if spec.durable
+            else "Give the node its durable class again"
+        )
+        return f"the state of the node {node} was stored with `copies`, but the topology no longer sets `copies`. {fix}"
     if stored == DURABLE:
-        return f"{node} has its state without copies; `zactor up` moves it into them, and so do `save` and `restore`"
+        return (
+            f"the state of the node {node} was stored without `copies`, but the topology now sets `copies`. "
+            "To convert the state, run `zactor up`, or run `zactor save` and then `zactor restore`"
+        )
     return (
-        f"{node} has the state of the kind {stored}, which cannot become the state of a durable actor; rename the node"
+        f"the state of the node {node} was written by the kind {stored}, and cannot become the state of a durable "
+        "actor. Give the node another name"
     )

@@ -19,7 +19,7 @@ from zactor.topology.model import Topology, node_name
 from zactor.upgrades.deploy_steps import Interfaces, UnknownMessage, rolling_nodes
 from zactor.upgrades.new_code import CodeSurvey, check_fit, import_code
 
-SIDE_BY_SIDE = "old and new code run side by side in this restart"
+SIDE_BY_SIDE = "this restart replaces one process at a time, so old and new code run side by side"
 
 
 class LayoutVerdict(msgspec.Struct):
@@ -80,14 +80,20 @@ def running_interfaces(topology: Topology, survey: CodeSurvey) -> dict[str, Kind
 
 def advice_for_deploy(unknown: UnknownMessage, _names: Collection[str]) -> str:
     """Return the refusal for a message that would have no handler after a deploy."""
-    text = f"{unknown.sender} sends {unknown.message.rpartition('.')[2]}, for which {unknown.receiver} has no handler"
-    return f"{text}: add the handler, or take the message out of the link"
+    message = unknown.message.rpartition(".")[2]
+    text = (
+        f"the node {unknown.sender} sends the message {message}, for which the node {unknown.receiver} has no handler"
+    )
+    return f"{text}. Add the handler, or remove {message} from the type of the sender's link"
 
 
 def advice_for_up(unknown: UnknownMessage, _names: Collection[str]) -> str:
     """Return the refusal for a message that would have no handler after a plain `up`."""
     message = unknown.message.rpartition(".")[2]
-    return f"{unknown.sender} would send {message}, for which {unknown.receiver} would have no handler"
+    return (
+        f"after this change, the node {unknown.sender} would send the message {message}, "
+        f"for which the node {unknown.receiver} would have no handler"
+    )
 
 
 def advice_for_restart(unknown: UnknownMessage, names: Collection[str]) -> str:
@@ -96,20 +102,31 @@ def advice_for_restart(unknown: UnknownMessage, names: Collection[str]) -> str:
     message = unknown.message.rpartition(".")[2]
     both = f"{command_name()} restart --changed"
     if unknown.receiver not in restarted:
-        text = f"the new code of {unknown.sender} sends {message}, which {unknown.receiver} does not know"
-        return f"{text}: give it a handler, and restart it first, or both by `{both}`"
-    text = f"{unknown.sender} sends {message}, for which the new code of {unknown.receiver} has no handler"
+        return (
+            f"the new code of the node {unknown.sender} sends the message {message}, for which the running node "
+            f"{unknown.receiver} has no handler. Add the handler. Then restart {unknown.receiver} first, or restart "
+            f"both nodes with `{both}`"
+        )
+    text = (
+        f"the node {unknown.sender} sends the message {message}, for which the new code of the node "
+        f"{unknown.receiver} has no handler"
+    )
     if unknown.sender in restarted:
-        return f"{text}: add the handler, or take the message out of the link"
-    return f"{text}: keep the handler; or take the message out of the link, and restart both by `{both}`"
+        return f"{text}. Add the handler, or remove {message} from the type of the sender's link"
+    return (
+        f"{text}. Put the handler back. Or remove {message} from the type of the sender's link, and restart both "
+        f"nodes with `{both}`"
+    )
 
 
 def advice_for_turns(unknown: UnknownMessage) -> str:
     """Return the refusal for a message that would have no handler for a moment."""
     message = unknown.message.rpartition(".")[2]
-    text = f"{unknown.sender} may send {message} to a process of {unknown.receiver} that does not know it"
-    hint = "add a handler one deploy before its message is sent, and remove it one deploy after"
-    return f"{SIDE_BY_SIDE}: {text}; {hint}"
+    return (
+        f"{SIDE_BY_SIDE}. Meanwhile, the node {unknown.sender} may send the message {message} to a process of the "
+        f"node {unknown.receiver} that has no handler for it. Use two deploys. For a new message, deploy the handler "
+        "first. To remove a message, first deploy a sender that no longer sends it"
+    )
 
 
 async def _compare_layouts(
@@ -138,11 +155,16 @@ async def _compare_layouts(
             because = misfit(other, own)  # first what the new source can fix
             if process not in going:
                 if because:
-                    passing.setdefault(wire, f"{SIDE_BY_SIDE}: {because}")
+                    passing.setdefault(
+                        wire, f"{SIDE_BY_SIDE}. The two versions will not understand each other: {because}"
+                    )
             elif because := because or misfit(own, other):
                 hint = f"{command_name()} restart {process}"
-                text = f"{node} and {process} will not understand each other: {because}"
-                misfits[f"{text}; or {hint}, too"] = None
+                text = (
+                    f"the new code of {node} and the running process {process} will not understand each other: "
+                    f"{because}"
+                )
+                misfits[f"{text}. You can also fix this by restarting that process with `{hint}`"] = None
                 if _is_parked(topology, new, running_interfaces(topology, survey), process, wire, other):
                     verdict.parking.append(text)
     verdict.misfits += misfits

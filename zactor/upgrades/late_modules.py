@@ -52,7 +52,9 @@ def removed_modules(store: ReleaseStore, running: Topology, code: KeptCode | Non
         for each in imports_in(code.content_of(path) or b""):
             if _is_lost(each, path, lost) and not _is_replaced(each, code):
                 where = f"{path}:{each.line}"
-                lines.append(f"{where}: {each.module} is imported here, and its file is gone; correct the import")
+                lines.append(
+                    f"{where}: the file of the imported module {each.module} no longer exists. Correct the import"
+                )
     return list(dict.fromkeys(lines))
 
 

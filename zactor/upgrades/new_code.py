@@ -139,17 +139,19 @@ def new_code(survey: CodeSurvey, topology: Topology) -> tuple[list[NodeChange], 
                 restarts.append(NodeChange("~", each.name, text))
     notes = []
     if others:
-        notes.append(f"{', '.join(others)}: the old code goes on; load the new one with: {how_to_load(topology)}")
+        notes.append(
+            f"{', '.join(others)}: still running the old code. To load the new code, run {how_to_load(topology)}"
+        )
     if silent:
-        notes.append(f"{', '.join(silent)}: no answer, so it is unknown whether old code runs there")
-    return restarts, "; ".join(notes)
+        notes.append(f"{', '.join(silent)}: no answer, so zactor cannot tell whether the old code is still running")
+    return restarts, ". ".join(notes)
 
 
 def how_to_load(topology: Topology) -> str:
     """Return the command that gives the nodes of a running topology their new code."""
     if is_inline(topology):
-        return f"{command_name()} down, and up"
-    return f"{command_name()} restart --changed"
+        return f"`{command_name()} down`, then `{command_name()} up`"
+    return f"`{command_name()} restart --changed`"
 
 
 def import_code(topology: Topology, names: Collection[str]) -> dict[str, type[Actor]]:
@@ -177,8 +179,10 @@ def check_fit(topology: Topology, kinds: dict[str, type[Actor]]) -> None:
         with within(process.environment):
             problem = next(_misfits(topology, instance, kinds[instance.name]), "")
         if problem:
-            hint = f"if you intend that, call `{command_name()} up` with the file"
-            raise UserError(f"{instance.node}: {problem}; {hint}")
+            hint = f"If you intend this change, run `{command_name()} up` with a topology file that fits the new code"
+            raise UserError(
+                f"the new code of the node {instance.node} does not fit the running topology: {problem}. {hint}"
+            )
 
 
 def _one_of_each_node(topology: Topology, names: Collection[str]) -> Iterator[tuple[Process, Instance]]:
@@ -190,16 +194,16 @@ def _one_of_each_node(topology: Topology, names: Collection[str]) -> Iterator[tu
 
 def _misfits(topology: Topology, instance: Instance, kind: type[Actor]) -> Iterator[str]:
     if change := change_of(kind, instance):
-        yield f"{kind.__name__} is {change}"
+        yield f"the class {kind.__name__} is {change}"
     is_workflow = GET_RESULT in kind._wires
     if instance.keyed and is_workflow != topology.nodes[instance.node].is_workflow:
-        yield f"{kind.__name__} is {'a workflow now' if is_workflow else 'no longer a workflow'}"
+        yield f"the class {kind.__name__} is {'a workflow now' if is_workflow else 'no longer a workflow'}"
     for problem in convert_settings(kind, instance.settings)[1]:
         yield f"settings.{'.'.join(map(str, problem.path))}: {problem.message.rstrip('.')}"
     links = describe(kind).links
     for role, targets in instance.links.items():
         if targets and role not in links:
-            yield f"{kind.__name__} has no link {role} any more"
+            yield f"the class {kind.__name__} no longer has the link `{role}`"
     for role, link in links.items():
         if not link.optional and not link.many and not instance.links.get(role):
-            yield f"{kind.__name__} needs the link {role}, which the running topology lacks"
+            yield f"the class {kind.__name__} needs the link `{role}`, which the running topology does not set"

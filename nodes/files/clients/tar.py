@@ -329,7 +329,7 @@ class _ArchiveRestorer:
         return self._report
 
     def _incomplete_text(self, problem: _UnreadableArchive) -> str:
-        text = f"this is not a tar archive, or it is incomplete: {problem}"
+        text = str(problem)
         if not self._report.files:
             return text
         return (
@@ -585,7 +585,7 @@ class _MemberContent:
 
 
 class _UnreadableArchive(Exception):
-    """The parsing thread has failed, so no further member can be read."""
+    """The parsing thread has failed, so no further member can be read. The text is for the user."""
 
 
 def _parse_into(source: Readable, queue: ThreadQueue[ArchiveItem]) -> None:
@@ -596,7 +596,10 @@ def _parse_into(source: Readable, queue: ThreadQueue[ArchiveItem]) -> None:
                 queue.send(item)
         except NobodyReads:
             raise
+        except UserError as problem:  # the archive may be intact: this Python lacks its decompression, for example
+            queue.fail(_UnreadableArchive(str(problem)))
         except Exception as problem:  # any error must reach the coroutine, which would otherwise wait for ever
-            queue.fail(_UnreadableArchive(str(problem) or type(problem).__name__))
+            cause = str(problem) or type(problem).__name__
+            queue.fail(_UnreadableArchive(f"the input is not a tar archive, or it is incomplete or damaged: {cause}"))
         else:
             queue.end()

@@ -148,7 +148,9 @@ class _Planner:
         for name, because in misfits(self._records, self._wanted):
             if not self._is_empty(name):
                 stem = node_name(name)
-                problems[stem] = f"{because}; or start empty: {self._wish.up} --discard-state {stem}"
+                problems[stem] = (
+                    f"{because}. To discard the stored state instead, run: {self._wish.up} --discard-state {stem}"
+                )
         self._problems += problems.values()
         self._raise_problems()
 

@@ -35,7 +35,10 @@ def explain(event: int, code: int, *, has_keys: bool) -> tuple[str, str]:
     if event == zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL:
         if code == errno.EAGAIN:
             return "no handshake", "the handshake timed out"
-        return "no handshake", "it ended the connection during the handshake; it probably has another key, or none"
+        return (
+            "no handshake",
+            "the other side hung up during the handshake, probably because it has another key or no key",
+        )
     return "no handshake", f"its ZMTP handshake is not compatible (code {code:#x})"
 
 
