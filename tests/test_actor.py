@@ -170,7 +170,7 @@ def test_an_answer_of_another_type_is_refused_when_the_class_is_made_with_file_a
 
 
 def test_a_handler_without_an_annotated_answer_is_refused() -> None:
-    with pytest.raises(TypeError, match="returns nothing that is annotated, but the answer type of Greet is str"):
+    with pytest.raises(TypeError, match="no return annotation., but the answer type of Greet is str"):
 
         class Silent(Actor):
             @on
@@ -189,7 +189,7 @@ def test_a_later_of_the_right_type_is_an_answer_and_one_of_another_is_not() -> N
 
 
 def test_two_handlers_for_one_message_are_refused_with_both_names() -> None:
-    with pytest.raises(TypeError, match=r"test_actor\.py:\d+: Twice handles Greet twice: in one and in two"):
+    with pytest.raises(TypeError, match=r"test_actor\.py:\d+: Twice has two handlers for .*Greet.*`one` and `two`"):
 
         class Twice(Actor):
             @on

@@ -57,7 +57,7 @@ def define(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         ("class A(Actor, mailbox_size=2): ...", "in the body"),
         (
             f"class B:\n {PASSES_ON}\nclass A(Actor, B, tag=1, replicas=3): ...",
-            "cannot take replicas",
+            "cannot take the option `replicas`",
         ),
         ("@Actor\nclass A: ...", "write class A(Actor)"),
         ("class A(Actor): ...\nA(total=3)", "A() takes no arguments"),

@@ -28,5 +28,5 @@ def test_restart_changed_warns_of_the_import_and_restarts() -> None:
         (project.folder / "legacy.py").unlink()
         project.edit("teller.py", "return 1", "return 2")
 
-        assert "legacy is imported here, and its file is gone" in project.zactor("restart --changed").err
+        assert "the imported module legacy no longer exists" in project.zactor("restart --changed").err
         assert project.ask("teller say") == 2

@@ -155,7 +155,7 @@ def test_a_changed_handler_is_named_with_its_message_and_line(tmp_path: Path, ea
     assert difference.handling.startswith("Add 2.1.1 from outside-")
     assert outcome.outputs <= 1  # the answer of who says nothing
     if kind is Mute:
-        assert difference.replayed == "it is not sent"
+        assert difference.replayed == "the actor does not send this message"
     assert f"{__file__}:" in difference.where
 
 
@@ -301,7 +301,7 @@ def test_bulk_that_a_ring_leaves_out_is_said_when_a_difference_may_be_due_to_it(
     outcome = replay(recorded.read())
     assert outcome.difference is not None
     assert outcome.unkept.startswith("debug.Picture 2.1.")
-    assert "bytes of bulk, of which only length and checksum were kept" in outcome.unkept
+    assert "bytes of bulk data, but only their length and checksum were recorded" in outcome.unkept
 
 
 def test_a_full_recording_keeps_bulk(tmp_path: Path) -> None:

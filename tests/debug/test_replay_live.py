@@ -128,7 +128,7 @@ def test_what_a_ring_does_not_keep_is_taken_from_the_file_or_named(tmp_path: Pat
     with Launched(tmp_path, QUICKSTART.read_text()) as launched:
         use_and_kill(launched, PUT)
     (outcome,) = replay(launched, "store/0", code=1)
-    assert "262144 bytes of bulk, of which only length and checksum were kept" in outcome["unkept"]
+    assert "262144 bytes of bulk data, but only their length and checksum were recorded" in outcome["unkept"]
     assert "`record: full`" in outcome["unkept"]
 
     with Launched(tmp_path, QUICKSTART.read_text()) as launched:
@@ -140,8 +140,8 @@ def test_what_a_ring_does_not_keep_is_taken_from_the_file_or_named(tmp_path: Pat
     for node in ("store/0", "store/1"):  # one of them was read from
         words = command("replay", node, "-t", str(launched.file), "--json")
         done = subprocess.run(words, cwd=tmp_path, capture_output=True, check=False)
-        told.append((done.returncode, json.loads(done.stdout)["unkept"][:12]))
-    assert sorted(told) == [(0, ""), (1, "a read of 30")], told
+        told.append((done.returncode, json.loads(done.stdout)["unkept"][:18]))
+    assert sorted(told) == [(0, ""), (1, "a read returned 30")], told
 
 
 def test_a_flipped_byte_and_a_changed_handler_end_with_4_and_name_the_output(tmp_path: Path) -> None:

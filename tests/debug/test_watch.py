@@ -168,8 +168,8 @@ def test_looking_at_all_attributes_changes_no_output_and_shows_no_secret(till, r
     assert "later_answer: <Later of" in printed.out
     assert "password: nothing -> ***" in printed.out
     assert "hunter2" not in printed.out
-    assert "not followed: password, since secrets are never recorded" in printed.err
-    assert printed.err.count("not followed: lock, since its type lock cannot be copied") == 1
+    assert "`password` cannot be tracked, since secrets are never recorded" in printed.err
+    assert printed.err.count("`lock` cannot be tracked, since its type lock cannot be copied") == 1
     assert f"{till.refund}  payments: 2 -> 3; accounts['ada']: 5 -> 3; FAILED: a: ValueError: no refunds" in printed.out
 
 

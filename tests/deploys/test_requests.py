@@ -237,7 +237,7 @@ REFUSING = {
     "side by side": WHOLE,
     "imported.py:1: SyntaxError": WHOLE,
     "late.py:1: SyntaxError": WHOLE,
-    "file is gone": {"up --code"},
+    "no longer exists": {"up --code"},
 }
 
 
@@ -263,7 +263,7 @@ def test_each_command_refuses_or_names_each_fault_of_the_code(commands, monkeypa
         monkeypatch.setattr(code_check, "compare_layouts", lambda *_given: verdict)
     elif "SyntaxError" in fault:
         files[fault.partition(":")[0]] = b"("
-    elif fault == "file is gone":
+    elif fault == "no longer exists":
         del files["late.py"]
     else:
         monkeypatch.setattr(code_check, "new_code_of", refuse)

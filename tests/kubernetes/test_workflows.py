@@ -91,4 +91,4 @@ def test_an_export_refuses_code_that_would_strand_or_erase_runs_of_the_cluster(t
         code, said = export(*flags)
         assert (code, "the lower retention of trips, 7d, erases 2 ended runs at once" in said) == (wanted, True), said
     answers.clear()
-    assert "its code was not tried on them: the launcher is not ready" in export()[1]
+    assert "has not checked the code against them: the launcher is not ready" in export()[1]

@@ -82,15 +82,15 @@ async def test_a_change_that_a_state_cannot_follow_is_refused_by_name(operator: 
     assert (await add_to_all(operator), await add(operator, "ledger"), await add(operator, "books")) == ({1}, 1, 1)
     await operator.add("docs")
     changes = [
-        (carts(shards=3), r"carts was stored with `shards: 2`, and the topology says 3; .* `zactor restore DIR`"),
+        (carts(shards=3), r"carts was stored with `shards: 2`, but .* `shards: 3`.* `zactor restore DIR`"),
         (carts(shards=3, replicas=2), "carts was stored with `shards: 2`"),
-        ({"carts": node("Ledger")}, "carts has the state of entities, and its class is not keyed"),
-        ({"carts": node("Ledger", copies=1)}, "carts has the state of entities, and its class is not keyed"),
+        ({"carts": node("Ledger")}, "carts has stored a state for each key, but its class is not keyed"),
+        ({"carts": node("Ledger", copies=1)}, "carts has stored a state for each key, but its class is not keyed"),
         ({"ledger": node("Cart")}, "ledger has a state without keys, .* --discard-state ledger"),
         ({"ledger": node("Cart", replicas=2)}, "ledger has a state without keys"),
         ({"books": node("Cart")}, "books has a state without keys"),
         ({"docs": node("Cart")}, "docs has a state without keys"),
-        ({"books": node("Ledger")}, "books has its state in copies, .* write `copies: 1`"),
+        ({"books": node("Ledger")}, "books was stored with `copies`, .* set `copies: 1`"),
         ({"carts": None, "bags": node("Cart", shards=2, was="carts")}, "carts cannot become bags"),
     ]
     for is_down in (False, True):
@@ -242,7 +242,7 @@ async def test_a_save_that_does_not_fit_or_lacks_a_shard_replaces_nothing(operat
     await operator.up(carts(replicas=2))
     await add_to_all(operator)
     await saved(operator, carts(replicas=2))
-    with pytest.raises(UserError, match="nothing was restored: carts has the state of entities"):
+    with pytest.raises(UserError, match="nothing was restored: the node carts has stored a state for each key"):
         await restored(operator, {"carts": node("Ledger")})
     (operator.home.state / "carts/1").rename(operator.folder / "away")
     with pytest.raises(Exception, match=r"^1?$"):

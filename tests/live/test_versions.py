@@ -130,9 +130,10 @@ def test_a_restart_says_before_whom_it_will_not_understand(tmp_path: Path) -> No
 
         done = zactor("restart", "bank", "-t", str(launched.file), folder=tmp_path)
 
-    assert "bank and payer will not understand each other: Transfer(source, target, cents) was sent" in done.stderr
+    assert "bank and the running process payer will not understand each other" in done.stderr
+    assert "Transfer(source, target, cents) was sent" in done.stderr
     assert 'amount = field(was="cents")' in done.stderr
-    assert "restart payer, too" in done.stderr
+    assert "restart payer`" in done.stderr
     replayed = zactor("replay", "bank", "-t", str(launched.file), folder=tmp_path, code=4)
     assert "recorded  bank.Transfer" in replayed.stdout
     assert "as Transfer(source, target, cents)" in replayed.stdout

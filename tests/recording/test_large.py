@@ -83,8 +83,8 @@ def test_only_length_and_checksum_are_kept(
     assert max(sink._tape.at for sink in run.sinks.values()) < 20_000
     sender = run.replay("camera")
     assert (sender.difference, sender.outputs, sender.unknown) == (None, 2, 0)
-    hint = "no recording keeps more than 8 MiB of it" if is_full else "keep all of it with `record: full`"
-    assert run.replay("keeper").unkept.endswith(f"only length and checksum were kept; {hint}")
+    hint = "A recording never stores such data above 8 MiB" if is_full else "To record such data, set `record: full`"
+    assert run.replay("keeper").unkept.endswith(f"only their length and checksum were recorded. {hint}")
     assert run.events().count("recording_lacks_bulk") == (len(run.sinks) if is_full else 0)
 
 

@@ -66,7 +66,7 @@ def test_up_restarts_only_the_processes_of_workflows_for_new_code(
     restarts, note = new_code.new_code(survey, topology)
 
     assert [each.node for each in restarts] == ["flow", "mate"]
-    assert ("plain: the old code goes on" in note, "hung: no answer" in note) == (True, True)
+    assert ("plain: still running the old code" in note, "hung: no answer" in note) == (True, True)
 
 
 def test_restart_changed_needs_an_answer_of_each_process_that_runs_and_starts_no_stopped_node(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ import gzip
 import io
 import lzma
 import random
+import sys
 import tarfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -140,6 +141,14 @@ def test_a_damaged_file_is_named_and_replaces_nothing(files: MemoryFiles, size: 
     assert (files.read("/to/a"), files.read("/to/b")) == (b"old", b"b")
     assert restore(files, archive, "/to") == []
     assert files.read("/to/a") == content
+
+
+def test_a_python_without_the_decompression_does_not_blame_the_archive(files: MemoryFiles, monkeypatch) -> None:
+    archive = lzma.compress(saved())
+    monkeypatch.setitem(sys.modules, "lzma", None)
+
+    with pytest.raises(UserError, match=r"^cannot read the compressed archive: this Python lacks the module lzma"):
+        restore(files, archive, "/to")
 
 
 def test_the_error_of_a_cut_archive_counts_the_files_before_the_cut(files: MemoryFiles) -> None:

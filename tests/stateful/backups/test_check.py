@@ -192,7 +192,7 @@ def test_a_shard_that_was_damaged_before_fails_the_save_its_check_and_the_search
         assert "damaged before it was saved" in capsys.readouterr().err
     with pytest.raises(UserError, match="list of purges in new cannot be read"):
         purges_in_later_save("new", read_save(saved)[0], tmp_path)
-    with pytest.raises(UserError, match="list of purges of patients cannot be read"):
+    with pytest.raises(UserError, match="list of purged entities of the node patients cannot be read"):
         purges_in_state(home, wanted)
 
 

@@ -132,7 +132,7 @@ async def test_restore_says_when_purges_come_back_or_are_not_repeated(operator: 
         await command(operator, "restore", "second", PATIENTS, LISTED, yes=True, purges=first)
     for journal in operator.home.state.rglob("journal.*"):
         journal.unlink()
-    with pytest.raises(UserError, match=r"list of purges of patients cannot be read.*--purges SAVE"):
+    with pytest.raises(UserError, match=r"list of purged entities of the node patients cannot be read.*--purges SAVE"):
         await command(operator, "restore", "first", PATIENTS, LISTED, yes=True)
     assert "1 entity was purged" in await command(
         operator, "restore", "first", PATIENTS, LISTED, yes=True, purges=second

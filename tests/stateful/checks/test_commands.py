@@ -103,7 +103,7 @@ def test_a_typo_in_one_file_restarts_nothing_and_then_only_changed_nodes_restart
     assert pids(depot) == before
 
     change(depot, "web.py", 'b"second"', 'b"second"})')
-    assert "door, web: the old code goes on; load the new one with: zactor restart --changed" in depot.zactor(
+    assert "door, web: still running the old code. To load the new code, run `zactor restart --changed" in depot.zactor(
         "up served.yaml"
     )
     assert depot.zactor("restart --changed --dry-run").endswith("nothing was done: 2 to restart")
@@ -123,11 +123,11 @@ def test_a_typo_in_one_file_restarts_nothing_and_then_only_changed_nodes_restart
 @pytest.mark.parametrize(
     ("name", "old", "new", "line", "text"),
     [
-        ("depot.py", "Keyed[Put]", "Keyed[Put | Note]", "restart clerk", "sends Note, which boxes does not know"),
-        ("depot.py", "Keyed[Put]", "Keyed[Put | Note]", "restart --changed", "new code of boxes has no handler"),
-        ("door.py", "    @on\n", "", "restart --changed", "clerk sends Greet, for which the new code of door has no"),
+        ("depot.py", "Keyed[Put]", "Keyed[Put | Note]", "restart clerk", "Note, for which the running node boxes"),
+        ("depot.py", "Keyed[Put]", "Keyed[Put | Note]", "restart --changed", "new code of the node boxes has no"),
+        ("door.py", "    @on\n", "", "restart --changed", "Greet, for which the new code of the node door has no"),
         ("door.py", "(Actor):", "(Actor):\n    width: int", "restart door", "settings.width: missing"),
-        ("depot.py", "    door: Ref[Greet]\n", "", "restart --changed", "Clerk has no link door any more"),
+        ("depot.py", "    door: Ref[Greet]\n", "", "restart --changed", "Clerk no longer has the link `door`"),
     ],
 )
 def test_code_that_does_not_fit_what_runs_is_refused(depot, name, old, new, line, text):

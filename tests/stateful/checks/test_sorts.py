@@ -30,7 +30,7 @@ def test_restart_refuses_each_change_of_the_sort(tmp_path):
 
     for old, new in itertools.permutations(SORTS, 2):
         check_fit(topologies[old], kinds[old])
-        with pytest.raises(UserError, match=r"t: Thing is (no longer .*|.* now); if you intend that, call"):
+        with pytest.raises(UserError, match=r"node t .* Thing is (no longer .*|.* now)\. If you intend this change"):
             check_fit(topologies[old], kinds[new])
 
 
@@ -44,6 +44,6 @@ def test_up_makes_the_change_that_restart_refuses(old, new, address):
         running.up(nodes)
         (running.place.folder / "thing.py").write_text(SORTS[new])
 
-        assert f"{new} now; if you intend that" in running.place.run("zactor restart t").err
+        assert f"{new} now. If you intend this change" in running.place.run("zactor restart t").err
         running.up(nodes)
         assert running.zactor(f"ask {address} Go --timeout 60s") == new

@@ -34,7 +34,7 @@ def make(body: str, words: str = "") -> None:
 @pytest.mark.parametrize(
     ("body", "text"),
     [
-        ("@on\n async def do(self, message: Do) -> Any: pass", "Kind.do is async.*plain actor beside it"),
+        ("@on\n async def do(self, message: Do) -> Any: pass", "Kind.do is async.*a separate plain"),
         ("async def on_start(self): pass", "on_start is async"),
         ("@method\n async def wait(self) -> None: ...", "a durable actor cannot wait"),
         ("def f(self):\n  self.ask(1, 2)", ":4: Kind.f uses self.ask.*plain actor beside it"),
@@ -45,7 +45,7 @@ def make(body: str, words: str = "") -> None:
         ("__slots__ = ('x',)", "__slots__"),
         ("pass\n def on_stop(self): pass", ":4: Kind has on_stop"),
         ("rng = 5", "has rng"),
-        ("pass\nclass Keyed(Kind, keyed=True): key: str", "Keyed has key"),
+        ("pass\nclass Keyed(Kind, keyed=True): key: str", "Keyed defines `key`"),
         ("@on\n def upgrade(self, message: Do) -> Any: pass", "upgrade is a handler"),
         ("pass\nclass Keyed(Kind, keyed=True): erase = 5", "Keyed has erase"),
         ("pass\nclass Keyed(Kind, keyed=True): pass\nclass Child(Keyed, keyed=False): pass", "base class is keyed"),

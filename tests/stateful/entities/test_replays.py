@@ -136,8 +136,8 @@ def test_a_difference_names_the_output_and_shows_both_versions(record, monkeypat
 @pytest.mark.parametrize(
     ("field", "value", "says", "inputs"),
     [
-        ("body", LOST, "does not have players.Act", 3),
-        ("pieces", (ElidedBytes.of(1, 0),), "only their length and checksum", 3),
+        ("body", LOST, "does not have the message players.Act", 3),
+        ("pieces", (ElidedBytes.of(1, 0),), "only the length and checksum", 3),
         ("wire", "players.Other", "no handler for this message", 1),
         ("mark", "#0", "have changed since the recording", 1),
         ("timer", 9, "the timer is not set", 1),

@@ -348,7 +348,7 @@ def test_key_and_erase_exist_only_in_keyed_classes():
         class Plain(Actor, keyed=True):
             pass
 
-    with pytest.raises(TypeError, match="has key, but a keyed actor"):
+    with pytest.raises(TypeError, match="defines `key`, but a keyed actor"):
 
         class Own(Actor, durable=True, keyed=True):
             key: str = ""

@@ -81,7 +81,7 @@ def up_refuses_or_loads_a_change_of_code_alone(shop):
     said = shop.zactor("up served.yaml --timeout 60s").splitlines()
     assert said[:2] == [
         "~ trips: new code in trips.py",
-        "clock: the old code goes on; load the new one with: zactor restart --changed",
+        "clock: still running the old code. To load the new code, run `zactor restart --changed`",
     ]
     assert "`insure`" in shop.zactor("workflow start trips:new Plan city=rome")
     assert "nothing to change" in shop.zactor("up served.yaml")
@@ -95,7 +95,7 @@ def test_up_names_an_app_that_has_imported_the_old_code():
         shop.up({"trips": NODES["trips"], "web": web})
         insert(shop, PATCHED)
 
-        assert "web: the old code goes on" in shop.zactor("up served.yaml --timeout 60s")
+        assert "web: still running the old code" in shop.zactor("up served.yaml --timeout 60s")
 
 
 def start_and_up_check_the_runs_of_a_stopped_node(shop):

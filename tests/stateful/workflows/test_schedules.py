@@ -162,7 +162,7 @@ def test_the_entry_of_a_schedule_follows_its_slot_to_new_shards():
         ({"nightly": Schedule(Cron("@daily"), Due()), "__annotations__": {"nightly": Schedule}}, "make it a setting"),
         (
             {"a": DAILY, "b": DAILY, "nightly": Schedule(DAILY, Due()), "__annotations__": {"a": Cron, "b": Cron}},
-            "its Cron is the default of a and b",
+            "the settings a and b share its Cron",
         ),
     ],
 )

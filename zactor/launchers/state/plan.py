@@ -203,11 +203,12 @@ class _Planner:
             self._records[new] = self._records.pop(old)
             self._plan.notes.append(f"{new}: takes over the state of {old}")
         elif not record.is_released and not self._is_empty(old):
-            hint = f"give it to {new}: {up} --adopt-state {new}"
+            hint = f"to give that state to {new}, run: {up} --adopt-state {new}"
             if node.repairs:
                 hint = f"the peers of a {node.kind} identify each other by name, so keep the old name"
             self._problems.append(
-                f"{new} would start without the state of {old}; {hint}; or start empty: {up} --discard-state {old}"
+                f"{new} would start without the state of {old}; {hint}; to discard the state instead, run: "
+                f"{up} --discard-state {old}"
             )
 
     def _is_empty(self, name: str) -> bool:
@@ -264,7 +265,8 @@ class _Planner:
                 old = self._old(name)
                 self._problems.append(
                     f"the state of {old} belongs to the kind {record.kind}, not to {instance.kind}; if the new kind "
-                    f"can read it: {up} --adopt-state {name}; or start empty: {up} --discard-state {old}"
+                    f"can read that state, run: {up} --adopt-state {name}; to discard the state instead, run: "
+                    f"{up} --discard-state {old}"
                 )
 
     def _cause(self, name: str, record: Record, survey: StateSurvey) -> Cause:

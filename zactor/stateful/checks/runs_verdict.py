@@ -27,13 +27,19 @@ class RunsVerdict(msgspec.Struct, frozen=True):
         if not damage:
             return self
         more = f"; and {len(damage) - 1} more" if len(damage) > 1 else ""
-        text = f"some runs of {self.node} cannot be read, so its code was not tried on those: {damage[0]}{more}"
+        text = (
+            f"some runs of the workflow {self.node} cannot be read, so zactor has not checked the code against those "
+            f"runs: {damage[0]}{more}"
+        )
         return msgspec.structs.replace(self, warning=f"{self.warning}\n{text}".strip())
 
     @property
     def note(self) -> str:
         """The warning for runs that could not be read."""
-        return f"the runs of {self.node} cannot be read, so its code was not tried on them: {self.unread}"
+        return (
+            f"the runs of the workflow {self.node} cannot be read, so zactor has not checked the code against them: "
+            f"{self.unread}"
+        )
 
 
 def refusal_of_losses(losses: list[str], command: str) -> str:
