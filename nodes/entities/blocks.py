@@ -122,7 +122,7 @@ def find_index(file: str, size: int) -> Generator[tuple[int, int], bytes, BlockI
                     return _decode_index(content)
                 except UNDECODABLE as error:
                     raise Corrupt(f"{file} has an index that cannot be read: {error}") from None
-    raise Corrupt(f"the data file {file} cannot be read: both copies of its index are damaged")
+    raise Corrupt(f"{file} is not whole: both copies of its index are damaged")
 
 
 def read_index(file: str, size: int, read: ReadAt) -> BlockIndex:

@@ -94,10 +94,7 @@ def obstacle(census: Census) -> str:
         return f"has {len(present)} processes for {census.copies} copies"
     if is_all_lost(census):
         lost = census.listing(number for number, report in present.items() if report.is_lost)
-        fix = (
-            "put the folders back, restore a backup, or start without the data: "
-            f"zactor state recover {census.node} --empty"
-        )
+        fix = f"put them back, restore a backup, or begin empty with: zactor state recover {census.node} --empty"
         return f"has lost the folders of {lost}; {fix}"
     return ""
 

@@ -54,9 +54,9 @@ def trouble_of(census: Census, shard: int) -> str:
     if "down" in states.values():
         fix = f"start the missing processes; if they are gone for good: {recover}"
     elif any(each.progress > (0, 0) for each in census.copies_of(shard).values()):  # as in `plan_recovery`
-        fix = f"put the lost folders back, restore a backup, or continue with the remaining copies: {recover}"
+        fix = f"put the folders back, restore a backup, or go on with what is left: {recover}"
     else:
-        fix = f"put the lost folder back, restore a backup, or start the shard without its data: {recover} --empty"
+        fix = f"put the folder back, restore a backup, or begin it empty: {recover} --empty"
     return f"shard {shard} of {census.node} {lack}: {', '.join(facts) or 'its folder was lost'}; {fix}"
 
 
@@ -78,7 +78,7 @@ def disk_trouble(census: Census, shard: int) -> str:
     if not stuck or census.has_majority(shard, stuck):
         return ""
     facts = ", ".join(f"the disk of {census.name(number)} is {state}" for number, state in sorted(stuck.items()))
-    fix = "; writing continues when there is free space" if "full" in stuck.values() else ""
+    fix = "; it goes on when there is free space" if "full" in stuck.values() else ""
     return f"shard {shard} of {census.node} cannot write: {facts}{fix}"
 
 

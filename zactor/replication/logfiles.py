@@ -50,7 +50,7 @@ PART_SIZE_MAX = RECORD_SIZE_MAX - (1 << 16)
 AHEAD = 256 << 10
 """Zeros that are written ahead of small saves: a sync then takes three fifths of the time."""
 
-MEND = "remove this folder and restart the peer, which then rejoins as a learner and gets all data from the leader"
+MEND = "remove this folder, and the peer comes back as a learner that is sent everything"
 MEND_ALONE = "put back a whole copy of the folder, or restore a backup with `zactor restore`"
 
 

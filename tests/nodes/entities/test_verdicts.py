@@ -12,13 +12,8 @@ NO_MAJORITY = "shard 0 of carts has no majority of its copies: "
 NO_COPY = "shard 0 of carts has no copy that can serve: "
 NO_WRITE = "shard 0 of carts cannot write: the disk of carts/0 is "
 START = "; start the missing processes; if they are gone for good: zactor state recover carts"
-GO_ON = (
-    "; put the lost folders back, restore a backup, or continue with the remaining copies: zactor state recover carts"
-)
-EMPTY = (
-    "; put the lost folder back, restore a backup, or start the shard without its data: "
-    "zactor state recover carts --empty"
-)
+GO_ON = "; put the folders back, restore a backup, or go on with what is left: zactor state recover carts"
+EMPTY = "; put the folder back, restore a backup, or begin it empty: zactor state recover carts --empty"
 MISSING = f"{NO_MAJORITY}carts/1 is missing, carts/2 is missing{START}"
 PLACING = "carts is placing its shards for the first time"
 CATCH_UP = "its copies of shard 0 catch up"
@@ -54,7 +49,7 @@ def beside_leader(own):
         *[
             (census_with(copy(A, voters=(A,), leader=leader, disk=disk), None), f"{NO_WRITE}{disk}{remedy}")
             for leader in (None, leading())
-            for disk, remedy in (("stalled", ""), ("full", "; writing continues when there is free space"))
+            for disk, remedy in (("stalled", ""), ("full", "; it goes on when there is free space"))
         ],
     ],
 )

@@ -117,6 +117,6 @@ def read_items(kind: Any, part: StreamPart, add: Callable[[list[Any]], None]) ->
         return
     bodies = _bodies(part.items)
     if len(bodies) != part.count:
-        raise ValueError(f"invalid part of a stream: expected {part.count} items, found {len(bodies)}")
+        raise ValueError(f"expected {part.count} items, found {len(bodies)}")
     for body in bodies:
         add([read_answer(item_kind(kind), body, part.blobs, "" if layout is None else layout.mark, layout)])

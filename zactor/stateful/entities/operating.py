@@ -378,9 +378,7 @@ class PageRewriter:
         """Open an entity with today's classes. Return the failure, if any."""
         runtime = self._shard.runtime
         if not runtime.strikes.mark_unless_killer(f"upgrade {entity.key}", self._message.command):
-            return Refused(
-                "the upgrade of this entity has crashed or blocked the process twice, so it is not tried again"
-            )
+            return Refused("it killed or blocked its process twice")
         if self._rewrite_run is None:
             error = entity.open()
         else:

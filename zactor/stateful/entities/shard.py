@@ -198,9 +198,7 @@ class Shard:
         _, version = values.get(CLASS, ("", 0))
         if version > about.version:
             self.runtime.refuse(
-                self,
-                f"the shard's stored state has version {version}, but {self.cell.name} runs version "
-                f"{about.version}: run the newer code",
+                self, f"it has version {version}, and {self.cell.name} runs {about.version}: run the newer code"
             )
             return
         self.timers.queued.read()  # before any change: a `NotCached` repeats this method
