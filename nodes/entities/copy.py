@@ -378,7 +378,7 @@ class ShardCopy(CopyHost):
         except UnusableLog as error:
             if sharding.copies > 1:  # the copy is replaced without an operator
                 raise Corrupt(error.finding) from None
-            raise Corrupt(f"{error.finding}. Restore a backup with `zactor restore`") from None
+            raise Corrupt(f"{error.finding}; restore a backup with: zactor restore") from None
 
     def service(self) -> Service:
         """Return a service for the records of a shard, in the place of the commands of clients."""

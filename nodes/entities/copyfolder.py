@@ -68,7 +68,7 @@ async def read_note(disk: Disk, file: str, kind: type[T]) -> T | None:
         if len(records) == 1:
             with suppress(msgspec.MsgspecError):
                 return msgspec.msgpack.decode(records[0], type=kind)
-    raise Corrupt(f"the file `{file}` is damaged")
+    raise Corrupt(f"the file {file} is damaged")
 
 
 async def write_note(disk: Disk, file: str, value: object) -> None:

@@ -122,7 +122,7 @@ class RaftStorage(LogFiles[RaftHead]):
         if not recovery.is_known:
             raise UnusableLog("; ".join(["no journal says what this peer has promised", *damaged]))
         if head is None and members is None:
-            raise UnusableLog(f"the beginning of the log is damaged or missing ({'; '.join(damaged)})")
+            raise UnusableLog(f"where the log begins is damaged or gone: {'; '.join(damaged)}")
         if self.is_alone:
             self._refuse_loss(recovery, lost_end, damaged)
         head = head or self.head(members=cast("Members", members))
@@ -140,7 +140,7 @@ class RaftStorage(LogFiles[RaftHead]):
         if lost_end:
             raise Corrupt(f"{lost_end}; {choices_when_alone()}")
         if damaged and not recovery.is_whole and self._length.known.size:
-            finding = f"entries of the log are lost ({'; '.join(damaged)})"
+            finding = f"damage has cost entries of the log: {'; '.join(damaged)}"
             raise Corrupt(f"{finding}; {choices_when_alone()}, starting the node, and calling `zactor raft recover`")
 
     async def _restore(
@@ -206,7 +206,7 @@ class RaftStorage(LogFiles[RaftHead]):
         begin: RaftJournalHead = self._decoded(_decode_journal_head, payload, file)
         self._check_origin(file, begin.format, begin.machine)
         if begin.number != number:
-            raise UnusableLog(f"{file} has the wrong name: its header says that it is journal number {begin.number}")
+            raise UnusableLog(f"{file} was written as number {begin.number}")
         return begin
 
     # --- the log

@@ -96,7 +96,7 @@ def test_an_empty_folder_keeps_the_token_that_it_has_drawn() -> None:
 
 
 def test_a_folder_with_only_half_of_a_member_is_refused() -> None:
-    with pytest.raises(Corrupt, match="`identity` is missing"):
+    with pytest.raises(Corrupt, match="identity is missing"):
         run(recall(StepDisk(), Random(0), has_log=True))
     with pytest.raises(Corrupt, match="journal is missing"):
         run(recall(member_disk(), Random(0), has_log=False))

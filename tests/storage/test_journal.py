@@ -397,7 +397,7 @@ def test_a_format_that_is_not_known_is_refused_by_name_and_nothing_is_cut(questi
     bench = Bench(content)
 
     with pytest.raises(
-        Corrupt, match=r"written by zactor 99\.0 in format 2, .* up to 1\. Use version 99\.0 or a newer"
+        Corrupt, match=r"written by zactor 99\.0 in format 2; .* up to 1: start version 99\.0 or a newer"
     ):
         bench.ask(question)
 

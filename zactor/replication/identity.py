@@ -170,7 +170,7 @@ async def recall(disk: Disk, rng: Random, *, has_log: bool) -> PeerMemory:
     """
     known = await _read(disk)
     if (known is None and has_log) or (known is not None and known.identity and not has_log):
-        raise UnusableLog(f"{'the file `identity`' if known is None else 'the journal'} is missing from this folder")
+        raise UnusableLog(f"{IDENTITY if known is None else 'the journal'} is missing from this folder")
     if known is None:
         known = PeerMemory(draw_token(rng))
         await write_down(disk, known)

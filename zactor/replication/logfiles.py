@@ -260,8 +260,8 @@ class LogFiles(Generic[H]):
     def _check_origin(self, file: str, written_format: int, machine: str) -> None:
         if written_format not in (self.format, self.format + 1):
             raise Corrupt(
-                f"{file} has format {written_format}, but this zactor uses format {self.format + 1}. "
-                f"Run this peer with {self._journal.wrote}"
+                f"{file} has format {written_format}, but this zactor uses format {self.format + 1}: "
+                f"start {self._journal.wrote}"
             )
         self.has_origin = written_format != self.format
         if machine != self._machine:

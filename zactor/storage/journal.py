@@ -454,8 +454,8 @@ class Journal:
         self.writer = writer
         if writer.format > FORMAT:
             raise Corrupt(
-                f"{self.file} was written by zactor {writer.version} in format {writer.format}, but zactor {VERSION} "
-                f"only reads formats up to {FORMAT}. Use version {writer.version} or a newer one"
+                f"{self.file} was written by zactor {writer.version} in format {writer.format}; zactor {VERSION} "
+                f"reads formats up to {FORMAT}: start version {writer.version} or a newer one"
             )
         self._signed_at = self.size if writer == self._own_writer() else NEVER_YET
         return payload[end:]

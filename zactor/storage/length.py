@@ -88,7 +88,7 @@ def describe_loss(file: str, size: int, known_size: int) -> str:
 def choices_when_alone() -> str:
     """Return the advice for an operator whose journal has lost an end that no other copy has."""
     return (
-        "put back a whole copy of the folder, restore a backup with `zactor restore`, or give up the lost changes by "
+        "put back a whole copy of the folder, bring back a save with `zactor restore`, or give up the lost changes by "
         f"removing the file `{LENGTH}` from the folder"
     )
 

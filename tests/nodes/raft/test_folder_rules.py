@@ -105,10 +105,10 @@ def test_a_start_names_each_flaw_once_and_writes_the_log_again_only_if_it_has_to
         ({}, 2, (0, 0), False, "no journal says what this peer has promised; remove"),
         ({}, 0, (1, 9), False, "no journal says what this peer has promised; journal.1 is missing"),
         ({1: FIRST}, 2, (0, 0), False, "no journal says what this peer has promised; journal.2 is missing"),
-        ({2: FIRST}, 2, (0, 0), False, "journal.2 has the wrong name: .* number 1"),
-        ({1: SECOND}, 0, (0, 0), False, "journal.1 has the wrong name: .* number 2"),
+        ({2: FIRST}, 2, (0, 0), False, "journal.2 was written as number 1"),
+        ({1: SECOND}, 0, (0, 0), False, "journal.1 was written as number 2"),
         ({1: FIRST}, 0, (2, 9), True, "journal.2 is missing; put back a whole copy"),
-        ({1: [*FIRST, HOLE, saved(4, 1)]}, 0, (1, 9), True, "entries of the log are lost .journal.1: 13 bytes"),
+        ({1: [*FIRST, HOLE, saved(4, 1)]}, 0, (1, 9), True, "damage has cost entries of the log: journal.1: 13 bytes"),
     ],
 )
 def test_a_folder_that_cannot_say_what_was_promised_is_refused(journals, snapshot, length, is_alone, error):

@@ -593,7 +593,7 @@ def test_a_peer_alone_refuses_damage_only_if_it_has_cost_entries() -> None:
         return run(storage.recover(list))
 
     assert start_alone(3).hard_state == HardState(4, "p2")
-    with pytest.raises(Corrupt, match="entries of the log are lost"):
+    with pytest.raises(Corrupt, match="damage has cost entries"):
         start_alone(4)
 
 
