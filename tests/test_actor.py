@@ -170,7 +170,7 @@ def test_an_answer_of_another_type_is_refused_when_the_class_is_made_with_file_a
 
 
 def test_a_handler_without_an_annotated_answer_is_refused() -> None:
-    with pytest.raises(TypeError, match="no return annotation., but the answer type of Greet is str"):
+    with pytest.raises(TypeError, match=r"no return annotation\), but the answer type of Greet is str"):
 
         class Silent(Actor):
             @on
