@@ -111,7 +111,7 @@ def test_a_gateway_serves_the_last_of_two_messages_of_one_name_and_warns() -> No
         handle.__annotations__ = {"message": message, "return": str}
         return on(handle)
 
-    with pytest.warns(UserWarning, match=r"the name Get means orders\.Get, not users\.Get"):
+    with pytest.warns(UserWarning, match=r"will use orders\.Get for that name, and not users\.Get"):
         contract = contract_of(type("Desk", (Actor,), {"user": handler(first), "order": handler(Get)}), layout_of)
 
     assert {name: each.wire for name, each in contract.handled.items()} == {"Get": "orders.Get"}

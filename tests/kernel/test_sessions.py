@@ -628,7 +628,7 @@ def test_who_was_refused_says_why_to_those_who_ask() -> None:
     virtual.run()
     assert peer(front).ours == "refused"
 
-    with pytest.raises(ConnectionLost, match="far: refused: this is back of topology run virtual") as caught:
+    with pytest.raises(ConnectionLost, match="far: refused: the connection reached back of topology run") as caught:
         virtual.result(outside.ask(outside.to("far"), Item(number=1)))
     assert not caught.value.sent
 

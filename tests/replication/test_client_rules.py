@@ -328,7 +328,7 @@ def test_a_change_waits_for_the_search_that_is_in_progress_and_begins_no_second_
     caller.run(0.02)
 
     if end == "patience":
-        with pytest.raises(Unavailable, match="After a call of `watch`"):
+        with pytest.raises(Unavailable, match="This client has called `watch`"):
             change.result()
     else:
         assert change.result() == b"done"

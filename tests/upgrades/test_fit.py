@@ -47,7 +47,7 @@ def test_each_node_of_a_process_must_fit_its_new_class(kind: type[Actor], facts:
     check_fit(topology, {"other": Bare})
 
     if refusal:
-        with pytest.raises(UserError, match=f"^n: .*{refusal}"):
+        with pytest.raises(UserError, match=f"^the new code of the node n .*{refusal}"):
             check_fit(topology, kinds)
     else:
         check_fit(topology, kinds)

@@ -219,7 +219,7 @@ def test_a_validator_that_has_never_run_on_a_setting_does_not_stop_the_node() ->
     taken = by_topology(Annotated[int, pydantic.AfterValidator(len)], "5")
 
     assert taken.value == 5
-    assert "has raised TypeError" in taken.warnings[0]
+    assert "raised TypeError" in taken.warnings[0]
 
 
 def test_a_number_without_its_unit_keeps_its_meaning_where_it_passed() -> None:

@@ -98,7 +98,7 @@ class InputDecoder:
                 raise Differs(
                     f"the answer to {format_id(wait.id)}",
                     "an answer arrived, but its content was not recorded",
-                    "the actor cannot be given that answer",
+                    "the replay stops here, because it needs the content of that answer",
                 )
             letter, mark, blobs = self._story.replies[wait.id]
             body = bytes(letter.body)

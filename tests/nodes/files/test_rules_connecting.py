@@ -122,7 +122,11 @@ def test_a_client_asks_the_node_or_the_replica_that_it_was_given_at_its_level(di
 
 @pytest.mark.parametrize(
     ("nodes", "node", "words"),
-    [({"a": "kv"}, None, "no node of kind files.metadata"), (TWO, None, "system: a, b; say"), (TWO, "c", "called 'c'")],
+    [
+        ({"a": "kv"}, None, "no node of kind files.metadata"),
+        (TWO, None, "system: a, b; choose"),
+        (TWO, "c", "called 'c'"),
+    ],
 )
 def test_without_exactly_one_metadata_server_no_connection_stays_open(disk, nodes, node, words):
     disk.nodes = nodes

@@ -193,7 +193,7 @@ def test_a_source_that_fails_without_a_text_is_named_by_its_error(files: MemoryF
         def read(self, _size: int) -> bytes:
             raise MemoryError
 
-    with pytest.raises(UserError, match=r"it is incomplete: MemoryError$"):
+    with pytest.raises(UserError, match=r"it is incomplete or damaged: MemoryError$"):
         files.run(lambda client: tar.restore(client, Failing(), "/"))
 
 
@@ -236,7 +236,7 @@ LATER = member("later", tarfile.SYMTYPE, linkname="/too")
     ("members", "words"),
     [
         ([member("out/new", content=b"1")], "to /too,"),
-        ([member("out/deep/new", tarfile.DIRTYPE)], "to /too/deep;"),
+        ([member("out/deep/new", tarfile.DIRTYPE)], "to /too/deep,"),
         ([member("out/old", tarfile.SYMTYPE, linkname="nowhere")], "to /too,"),
         ([member("up/too/new", content=b"1")], "to /too,"),
         ([member("up/new", content=b"1")], "to /,"),

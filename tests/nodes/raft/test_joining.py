@@ -66,7 +66,7 @@ def test_a_repeated_change_is_made_once_and_answered_when_it_is_committed(virtua
 def test_a_node_that_is_no_member_joins_only_if_it_is_awaited(virtual, options, is_invited):
     group = Scene(virtual, count=4, **options).elected()
     if "kind" not in options:  # its log does not say why the node is out
-        with pytest.raises(Refused, match=f"{NOT_NOW}: the leader is asking its peers"):
+        with pytest.raises(Refused, match=f"{NOT_NOW}: the leader must first learn from its peers"):
             group.ask(Join(identity=f"{D}~new"))
         group.run(0.2)
 

@@ -399,7 +399,7 @@ def test_where_the_members_are_gone_the_folder_is_refused() -> None:
     peer = saved()
     peer.disk.flip("journal.1", 100)
 
-    with pytest.raises(Corrupt, match="remove this folder and restart the peer, which then rejoins"):
+    with pytest.raises(Corrupt, match="remove this folder, and the peer comes back as a learner"):
         run(peer.start())
 
 

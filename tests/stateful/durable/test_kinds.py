@@ -47,7 +47,7 @@ def make(body: str, words: str = "") -> None:
         ("rng = 5", "has rng"),
         ("pass\nclass Keyed(Kind, keyed=True): key: str", "Keyed defines `key`"),
         ("@on\n def upgrade(self, message: Do) -> Any: pass", "upgrade is a handler"),
-        ("pass\nclass Keyed(Kind, keyed=True): erase = 5", "Keyed has erase"),
+        ("pass\nclass Keyed(Kind, keyed=True): erase = 5", "Keyed defines `erase`"),
         ("pass\nclass Keyed(Kind, keyed=True): pass\nclass Child(Keyed, keyed=False): pass", "base class is keyed"),
         ("def upgrade(self, version): pass", "never be called.*version=2"),
         ("@on\n def f(self, message: Big) -> None: pass", "Big.content is Bulk"),

@@ -238,7 +238,7 @@ def test_a_replay_with_a_changed_message_ends_at_the_first_gap(record):
 
     trial, outcome = what_if(stays, "count")
 
-    assert (trial.ended.endswith("it is gone"), outcome.stopped_at) == (True, "total = 1\nticker = 1")
+    assert (trial.ended.endswith("(it is gone)"), outcome.stopped_at) == (True, "total = 1\nticker = 1")
     stays[0].values = LOST
     assert what_if(stays, "count")[1].difference.output == "an input"
 
