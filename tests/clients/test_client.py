@@ -257,7 +257,7 @@ def test_a_client_of_another_run_is_refused_with_the_reason(tmp_path: Path, runt
         async with service(tmp_path, runtime) as made:
             made.write(2, run="another")
             async with AsyncClient(made.path) as client:
-                with pytest.raises(ConnectionLost, match="this is server of topology run r"):
+                with pytest.raises(ConnectionLost, match="the connection reached server of topology run r"):
                     await client.ask("server", Greet(name="x"))
 
     asyncio.run(main())

@@ -124,7 +124,7 @@ def test_the_state_on_each_host_counts_also_without_a_memory(project, monkeypatc
     home = Home(project.folder / "t", "t")
     head = replace(archive.head_of(wanted, home), topology="other")
 
-    with pytest.raises(UserError, match="no state of far") if is_refused else nullcontext():
+    with pytest.raises(UserError, match="no state for these nodes: far") if is_refused else nullcontext():
         losses.check_losses(head, StateSurvey(""), wanted, home, discard)
 
 

@@ -106,7 +106,7 @@ def test_a_script_from_standard_input_launches_its_classes_only_inline(folder: P
     script.__file__ = "<stdin>"
 
     assert topology_of(script.Seller, inline=True) == "__main__:Seller"
-    with pytest.raises(UserError, match="only this program knows Seller"):
+    with pytest.raises(UserError, match="other processes cannot import Seller"):
         topology_of(script.Seller)
 
 

@@ -91,7 +91,7 @@ def test_a_dry_recovery_changes_nothing(pair):
     pair.kill("carts/1")
     pair.run(0.5)
 
-    assert "; start carts/1, restore a backup" in str(pair.ask(FIRST, RecoverShards()))
+    assert "You can start carts/1, restore a backup" in str(pair.ask(FIRST, RecoverShards()))
     assert pair.ask(FIRST, RecoverShards(may_be_empty=True, is_dry=True)) == [("shard 1 begins empty in carts/0",)]
     assert pair.holders() == [{0}, {1}]
 

@@ -90,7 +90,7 @@ async def test_a_held_node_is_refused_before_a_release_begins_and_a_stopped_one_
     running = operator.home.read_run(run.id)
 
     check_not_held(operator.home, run.id, running, ["desk"])
-    with pytest.raises(Refused, match="nothing was changed: bell/0 cannot start"):
+    with pytest.raises(Refused, match="nothing was changed: cannot start bell/0"):
         check_not_held(operator.home, run.id, running, ["desk", "bell/0"])
     await run.stop_nodes(["bell/0"], "stopped by zactor stop", PATIENCE_S)
     async with TopologyClient(operator.home) as client:

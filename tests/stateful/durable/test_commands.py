@@ -222,7 +222,7 @@ def test_an_export_goes_through_files_and_pipes_but_not_through_a_terminal(virtu
     state("restore bell -", "standard input is a terminal; *")
     state("save bells:ä/", "bells:ä/: saved * in bells.ä%2F.state")
     state("restore bell --yes", "bell: restored from bell.state")
-    state(f"restore bells:{'x' * 188}", "*.state: cannot be read: *")
+    state(f"restore bells:{'x' * 188}", "cannot read the file *.state: *")
     state(f"restore bells:{'x' * 189}", "cannot name the file * too long for the name of a file; give a FILE argument")
 
 
