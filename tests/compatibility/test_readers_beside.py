@@ -48,8 +48,8 @@ def test_an_older_process_launcher_or_client_refuses_a_key_that_only_reads(
         run("zactor key new asker --may ask && zactor kv put greeting hello -t asker.key")
         key, asker = (json.loads((place.folder / name).read_text()) for name in ("reader.key", "asker.key"))
         (place.folder / "reader.key").write_text(json.dumps(key | {"addresses": asker["addresses"]}))  # new ports
-        for command in ("zactor", older):
-            assert "has rejected the key reader" in refusal(f"{command} kv put greeting bye -t reader.key")
+        for command, words in (("zactor", "has rejected the key reader"), (older, "does not let reader in")):
+            assert words in refusal(f"{command} kv put greeting bye -t reader.key")
         url = f"{run('zactor ask api Endpoint')}/v1/kv/OpenSession"
         answer = httpx.post(url, headers={"authorization": f"Bearer {token}"}, timeout=PATIENCE_S, trust_env=False)
         assert answer.status_code == 401

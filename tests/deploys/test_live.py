@@ -93,7 +93,7 @@ def test_a_crash_and_a_reboot_change_no_code(project: Project) -> None:
 
     (archive,) = project.home.folder.glob("releases/code/*")
     archive.write_bytes(archive.read_bytes().replace(b'"one"', b'"bad"'))
-    assert f"{archive} is damaged" in project.zactor("ps").out
+    assert f"{archive}, is damaged" in project.zactor("ps").out
     project.crash("teller")
 
     assert f"{archive} was damaged" in project.zactor("logs").out
