@@ -96,7 +96,7 @@ def test_a_crash_and_a_reboot_change_no_code(project: Project) -> None:
     assert f"{archive}, is damaged" in project.zactor("ps").out
     project.crash("teller")
 
-    assert f"{archive} was damaged" in project.zactor("logs").out
+    assert f"{archive}, was damaged" in project.zactor("logs").out
     assert (project.ask("teller Say"), project.ask("teller Late")) == ("one.", "earlya")
     file, line = project.ask("teller Where")
     assert (file, line.endswith("the first line")) == (str(project.folder / "teller.py"), True)
@@ -109,7 +109,7 @@ def test_a_crash_and_a_reboot_change_no_code(project: Project) -> None:
 
     project.zactor("down -t told")
     archive.write_bytes(archive.read_bytes().replace(b'"one"', b'"bad"'))
-    assert f"{archive} is damaged" in project.zactor("up -d --accepted", 1).err
+    assert f"{archive}, is damaged" in project.zactor("up -d --accepted", 1).err
 
 
 def test_a_module_that_is_imported_later_is_deployed_without_a_restart(project: Project) -> None:
