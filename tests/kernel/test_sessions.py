@@ -633,7 +633,7 @@ def test_who_was_refused_says_why_to_those_who_ask() -> None:
     assert not caught.value.sent
 
     virtual.publish()  # the book comes again: it is tried again, and it is as before
-    with pytest.raises(ConnectionLost, match="far: back refused us: this is back of topology run virtual"):
+    with pytest.raises(ConnectionLost, match="far: back refused us: the connection reached back of topology run"):
         virtual.result(outside.ask(outside.to("far"), Item(number=1)))
 
 
