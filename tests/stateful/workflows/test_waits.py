@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import inspect
 
 import pytest
 
@@ -134,7 +135,7 @@ async def a_lambda_takes_keywords_and_may_name_a_variable_without_a_value(self):
     assert (given, later) == ([1], 1)
 
 
-@pytest.mark.parametrize("program", list(filter(asyncio.iscoroutinefunction, globals().values())))
+@pytest.mark.parametrize("program", list(filter(inspect.iscoroutinefunction, globals().values())))
 def test_a_program_sees_the_same_in_a_replay(runs, program):
     after_a_crash(runs, program)
 

@@ -18,7 +18,7 @@ from nodes.files.mount.protocol import Opcode
 from tests.nodes.files.mount.mounts import APPEND, errno_of, with_mounts, write
 from tests.nodes.files.mount.test_binding import ROOT
 from tests.nodes.files.mount.test_mmap import PAGE, Mapping
-from zactor.system import mounts
+from zactor.system import libc, mounts
 
 pytestmark = pytest.mark.linux
 
@@ -513,7 +513,7 @@ async def test_an_attribute_that_is_too_large_is_not_supported_and_the_mount_say
 
 def test_the_mappings_and_descriptors_of_a_process_are_found():
     threads = [threading.get_native_id()]
-    with open(os.memfd_create("mapped"), "r+b") as file:
+    with open(libc.memfd_create(), "r+b") as file:
         file.truncate(1)
         inode = os.fstat(file.fileno()).st_ino
         assert mounts.descriptors_of([OTHER, *threads], inode) == [f"/proc/{threads[0]}/fd/{file.fileno()}"]
