@@ -111,9 +111,14 @@ def main(words: list[str]) -> int:
 
 
 def pytest_command(words: list[str], choice: Choice) -> list[str]:
-    """Return the command of pytest. It gets a worker for each core, and one more, since tests also wait."""
+    """Return the command of pytest. It gets a worker for each core, and spare ones, since tests also wait.
+
+    The costly tests wait most, for the processes that they start. With one spare worker, they leave the cores idle for
+    a seventh of the time.
+    """
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    workers = 0 if choice.part == KUBERNETES else min(WORKERS_MAX, cores) + 1
+    spare = 2 if choice.set_flag == f"--{COSTLY}" else 1
+    workers = 0 if choice.part == KUBERNETES else min(WORKERS_MAX, cores) + spare
     default_set = [f"--{QUICK}"] if choice.is_quick_by_default else []
     return [str(TOOLS / "pytest"), f"--numprocesses={workers}", "--dist=worksteal", *default_set, *words]
 

@@ -76,7 +76,7 @@ def checkout(tmp_path):
         ("bin/zactor", "zactor "),
         ("bin/zactor up", "zactor up"),
         ("bin/test", "pytest --numprocesses=2 --dist=worksteal --quick"),
-        ("bin/test --costly", "pytest --numprocesses=2 --dist=worksteal --costly"),
+        ("bin/test --costly", "pytest --numprocesses=3 --dist=worksteal --costly"),
         ("bin/test -k word", "pytest --numprocesses=2 --dist=worksteal -k word"),
     ],
 )
