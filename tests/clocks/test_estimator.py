@@ -81,7 +81,7 @@ def test_the_truth_is_within_bounds_that_are_no_wider_than_they_must_be(name: st
             assert highest - lowest <= exchange.delay_ns + 2 * aged_ns + 20_000
 
 
-@pytest.mark.costly
+@pytest.mark.extra
 @pytest.mark.parametrize(
     ("name", "most_ns"), [("symmetric", 6_000), ("one way jitters", 6_000), ("a longer way", 6_000)]
 )

@@ -297,6 +297,7 @@ nemesis:
 """
 
 
+@pytest.mark.extra
 @pytest.mark.parametrize(("mistake", "said"), [("", ""), ("refusal", "beyond its step_max")])
 def test_the_trial_finds_a_clock_that_ignores_its_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mistake: str, said: str

@@ -138,7 +138,7 @@ def last(traces: Traces, name: str, *conditions: str) -> Any:
     return traces.last_of(name, [WhereCondition(each) for each in conditions])
 
 
-@pytest.mark.costly
+@pytest.mark.extra
 @pytest.mark.parametrize(
     "processes",
     [

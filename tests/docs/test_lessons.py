@@ -115,6 +115,7 @@ def test_a_level_keeps_its_own_promise(simulate: Simulate, flags: str) -> None:
     assert (outcome.code, outcome.out.split()[:3]) == (0, ["seed", "1", "ok"])
 
 
+@pytest.mark.extra
 def test_an_eventual_read_misses_a_write_of_its_own_client(simulate: Simulate) -> None:
     write, read = stale_read(simulate(f"{CONSISTENCY} --set level=eventual"))
 
@@ -135,6 +136,7 @@ def test_a_bounded_read_is_stale_within_its_bound(simulate: Simulate) -> None:
     assert read.began_s - write.ended_s < 0.5
 
 
+@pytest.mark.extra
 def test_a_session_read_misses_a_write_of_another_client(simulate: Simulate) -> None:
     write, read = stale_read(simulate(f"{CONSISTENCY} --set level=session"))
 
@@ -153,6 +155,7 @@ def test_snapshot_isolation_allows_a_write_skew(simulate: Simulate, flags: str, 
     assert simulate(ISOLATION + flags).code == code
 
 
+@pytest.mark.extra
 @pytest.mark.parametrize("policy", ["round_robin", "random"])
 def test_an_equal_share_makes_requests_queue_at_the_slow_worker(simulate: Simulate, policy: str) -> None:
     figures = figures_of(simulate(BALANCER + policy))
@@ -161,6 +164,7 @@ def test_an_equal_share_makes_requests_queue_at_the_slow_worker(simulate: Simula
     assert figures.tail_ns > 5 * SLOW_NS
 
 
+@pytest.mark.extra
 @pytest.mark.parametrize(("policy", "leeway"), [(WEIGHTS, 0.01), ("performance", 0.06)], ids=["weights", "performance"])
 def test_a_share_that_matches_the_speed_removes_the_queue(simulate: Simulate, policy: str, leeway: float) -> None:
     figures = figures_of(simulate(BALANCER + policy))

@@ -30,6 +30,7 @@ def fuzz(line: str) -> tuple[int, str]:
     return done.returncode, done.stdout
 
 
+@pytest.mark.extra
 def test_a_failure_of_a_fresh_seed_is_reported_and_its_command_repeats_it() -> None:
     code, said = fuzz("bin/fuzz --minutes 5 sevens")
     command = said.splitlines()[-1]
@@ -48,6 +49,7 @@ def test_planted_each_seventh_seed_fails(seed: int) -> None:
     each_seventh_fails(seed)
 
 
+@pytest.mark.extra
 def test_a_test_gets_each_seed_in_place_of_its_own() -> None:
     code, said = fuzz("bin/fuzz tests/sevens --seeds 12..15 -j 1")
 
@@ -56,6 +58,7 @@ def test_a_test_gets_each_seed_in_place_of_its_own() -> None:
     assert re.search(r"^tests/sevens +4 +3 ", said, re.MULTILINE)
 
 
+@pytest.mark.extra
 def test_a_worker_that_crashes_or_finds_no_test_fails_the_run() -> None:
     code, said = fuzz("bin/fuzz trouble/crash tests/missing --seeds 5")
 

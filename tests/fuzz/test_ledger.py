@@ -62,6 +62,7 @@ def test_other_files_neither_get_the_results_of_a_commit_nor_add_to_them(checkou
     assert (reader.read(), running.lack) == ([ONE], "the files have changed during the run")
 
 
+@pytest.mark.extra
 def test_a_later_run_has_the_seeds_and_the_failures_of_an_earlier_one(checkout: Path) -> None:
     fuzz("bin/fuzz sevens --seeds 1..21 -j 1")
 
@@ -72,6 +73,7 @@ def test_a_later_run_has_the_seeds_and_the_failures_of_an_earlier_one(checkout: 
     assert "seeds of this run: 0; of other runs of this commit: 21" in said
 
 
+@pytest.mark.extra
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
 def test_a_run_that_a_signal_ends_has_stored_its_seeds(checkout: Path, ending: int, tmp_path_factory, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path_factory.mktemp("workers")))

@@ -60,6 +60,7 @@ def test_text():
 """
 
 
+@pytest.mark.extra
 def test_a_started_process_has_the_mutant_and_neither_a_failing_test_nor_a_reader_of_text_finds_one(shop):
     shop.write({"shop/prices.py": PRICES, "tests/test_prices.py": STARTING})
 

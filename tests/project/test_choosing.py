@@ -103,6 +103,7 @@ def run_workers(pytester, run, monkeypatch):
     return lambda: pytester.runpytest_subprocess("-p", "no:zactor", "--quick", "-n", "2", "--dist=worksteal")
 
 
+@pytest.mark.extra
 def test_the_workers_import_each_file_of_a_set_once_and_no_other_file(pytester, run_workers):
     marks = {"a": "[]", "b": "[]", "c": "pytest.mark.costly", "d": "pytest.mark.extra", "e": "[]"}
     for name, mark in marks.items():
@@ -116,6 +117,7 @@ def test_the_workers_import_each_file_of_a_set_once_and_no_other_file(pytester, 
     assert sorted((pytester.path / "imports").read_text()) == ["a", "b", "e"]
 
 
+@pytest.mark.extra
 @pytest.mark.parametrize(
     "text", ["import os\ndef test_it(): os._exit(0)\ndef test_next(): ...", "import nothing_known"]
 )
@@ -175,6 +177,7 @@ def test_the_gates_run_once_and_not_for_single_tests(line, has_gates):
     assert read_choice(shlex.split(line)).has_gates == has_gates
 
 
+@pytest.mark.extra
 @pytest.mark.live
 def test_a_run_that_is_ended_leaves_no_process(tmp_path):
     (tmp_path / "test_detaching.py").write_text(DETACHING)

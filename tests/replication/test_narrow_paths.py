@@ -107,6 +107,7 @@ def test_a_follower_that_lacks_12_mb_gets_them_once_and_is_warned_of_meanwhile(
     assert (far.warning, far.peers.leader()) == ("", far.leader)
 
 
+@pytest.mark.extra
 def test_a_snapshot_goes_on_where_its_connection_broke(stage: Simulated, kind: type[Peers]) -> None:
     far = FarPeer(stage, kind, snapshot_bytes=1 << 20, keep_bytes=0)
     size = far.miss([100_000] * 50)
@@ -149,6 +150,7 @@ def test_a_leader_replaces_a_snapshot_that_arrives_damaged(stage: Simulated, kin
     assert far.carried_bytes < 2.2 * size
 
 
+@pytest.mark.extra
 def test_entries_that_were_lost_on_the_bulk_lane_are_sent_again(stage: Simulated, kind: type[Peers]) -> None:
     far = FarPeer(stage, kind)
     size = far.miss([100_000] * 30)

@@ -122,6 +122,7 @@ def test_values_that_are_no_whole_numbers_are_refused(values: str) -> None:
         topology(f"{{{NEEDED}: {values}}}")
 
 
+@pytest.mark.extra
 def test_a_failure_that_needs_a_bound_repeats_replays_and_shrinks_to_that_bound(tmp_path, capsys) -> None:
     file = tmp_path / "cramped.yaml"
     file.write_text(TEXT % BOUNDS + CALM)

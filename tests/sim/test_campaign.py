@@ -25,6 +25,7 @@ def results(count: int, **marks: int) -> list[SeedResult]:
     ]
 
 
+@pytest.mark.extra
 def test_a_run_counts_what_happens_sometimes() -> None:
     result = stage.run(stage.topology(sometimes="[node_failed, operation_answered]"))
 
@@ -47,6 +48,7 @@ def test_a_large_campaign_fails_without_it(count: int, full: int, code: int, tmp
     assert campaign.end() == code
 
 
+@pytest.mark.extra
 def test_ctrl_c_ends_a_campaign_even_if_an_actor_catches_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "tanks.yaml").write_text(tanks.text(node="Siren", span="3s"))
 
@@ -57,6 +59,7 @@ def test_ctrl_c_ends_a_campaign_even_if_an_actor_catches_it(tmp_path: Path, caps
     assert f"\n{said.count(' events ')} seeds: " in said
 
 
+@pytest.mark.extra
 def test_ctrl_c_keeps_the_smallest_failure_so_far(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupt(text: str) -> None:
         if " 1 fault," in text:

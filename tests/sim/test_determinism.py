@@ -122,6 +122,7 @@ def test_a_workload_is_looked_at_too() -> None:
 
 
 @pytest.mark.costly
+@pytest.mark.extra(but_every=4)
 @pytest.mark.parametrize(
     "file", sorted([*CONFIGS.glob("*.yaml"), *CONFIGS.glob("trials/*.yaml")]), ids=lambda file: file.stem
 )

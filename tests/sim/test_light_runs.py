@@ -253,6 +253,7 @@ def test_the_ordinary_run_of_a_plan_equals_its_light_run(protocol, tmp_path):
     assert [short.result.because for short, _ in runs if short.result.verdict == "violation"] == []
 
 
+@pytest.mark.extra
 def test_light_runs_have_down_up_lost_connections_cancelled_asks_bulk_and_copies(written):
     topology = load(written())
     runs = light_runs(topology, 20)
@@ -283,6 +284,7 @@ def test_the_shipped_protocols_have_light_runs(name):
     assert len(differing(topology, runs)) <= 3
 
 
+@pytest.mark.extra
 def test_a_light_run_keeps_to_without_spare_and_steady(written):
     sim = "workload: ./light_kinds.py:Setter, without: [power, cut, slow], spare: node/0, steady: node/1"
 
@@ -309,6 +311,7 @@ def test_only_a_protocol_with_changes_gets_mostly_splits(protocol, has_changes, 
     assert drawn == [has_changes] * 3
 
 
+@pytest.mark.extra
 def test_a_calm_start_has_all_clients_and_no_fault(written):
     plans = [short.plan for short, _ in light_runs(load(written()), 12, starts_calmly=True)]
 
@@ -316,6 +319,7 @@ def test_a_calm_start_has_all_clients_and_no_fault(written):
     assert min(fault.at_ns for plan in plans for fault in plan.faults) >= 500_000_000
 
 
+@pytest.mark.extra
 def test_a_busy_calm_start_leaves_events_for_the_faults(written):
     topology = load(written("Mirror", "workload: ./light_kinds.py:Setter, settings: {rest_s: 0}"))
 
@@ -335,6 +339,7 @@ def test_a_crash_falls_between_two_syncs_of_a_late_handler_that_sends_nothing(wr
     assert "the mark has no data" in found.result.because
 
 
+@pytest.mark.extra
 def test_a_find_has_the_tiny_bounds_of_its_seed_but_not_those_of_the_kernel(written):
     journal = {"zactor.storage.journal.READ_SIZE": 4096}
     topology = load(written("Mirror", f"{MIRRORS}, settles_at_rest: true, heal: 2s"))
@@ -345,6 +350,7 @@ def test_a_find_has_the_tiny_bounds_of_its_seed_but_not_those_of_the_kernel(writ
     assert runner.run(topology, found.plan).trace == found.result.trace
 
 
+@pytest.mark.extra
 def test_a_find_shrinks_mostly_by_light_runs(tmp_path, monkeypatch):
     topology = load(Case("paxos", "counts_old_promise").write(tmp_path))
     plan, result, *_ = first_find(topology)
@@ -368,6 +374,7 @@ def test_a_violation_that_no_ordinary_run_shows_is_not_reported(tmp_path, monkey
     assert (outcome.result.verdict, outcome.lack) == ("idle", "ordinary runs did not repeat their violations")
 
 
+@pytest.mark.extra
 def test_a_protocol_that_needs_later_requests_gets_a_warning_with_its_file(written, tmp_path, capsys):
     words = ["sim", str(written("Mirror", MIRRORS)), "--seeds", "1..2", "--dir", str(tmp_path)]
 
@@ -378,6 +385,7 @@ def test_a_protocol_that_needs_later_requests_gets_a_warning_with_its_file(writt
     assert (read_bundle(file).plan.stops_clients, read_bundle(file).zactor_bundle) == (True, 3)
 
 
+@pytest.mark.extra
 def test_a_protocol_that_must_settle_at_rest_fails_with_a_file_a_story_and_a_recording(written, tmp_path, capsys):
     file = written("Mirror", f"{MIRRORS}, settles_at_rest: true")
 

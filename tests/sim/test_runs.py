@@ -113,6 +113,7 @@ def test_the_trace_of_a_failed_handler_does_not_depend_on_where_its_message_lies
     assert hashes[0] == hashes[1] != hashes[2]
 
 
+@pytest.mark.extra
 def test_another_seed_is_another_run() -> None:
     trial = stage.topology()
 
@@ -296,6 +297,7 @@ def test_clocks_step_and_drift_without_anybody_noticing() -> None:
     assert stage.run(stage.topology(faults=faults)).verdict == "ok"
 
 
+@pytest.mark.extra
 def test_a_run_that_does_not_count_yet_goes_on_with_the_faults_that_are_left() -> None:
     faults = (
         "{at: 2s, do: kill, node: register}, {at: 4s, do: pause, node: register, for: 300ms}, "

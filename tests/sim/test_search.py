@@ -245,6 +245,7 @@ def short_runs(topology, count):
     return [run_short(topology, 1, number, 10_000) for number in range(1, count + 1)]
 
 
+@pytest.mark.extra
 def test_the_faults_of_a_storm_give_the_same_run_without_the_storm(tmp_path):
     topology = load(Case("raft", "none").write(tmp_path))
     runs = short_runs(topology, 10)
@@ -283,6 +284,7 @@ def test_short_runs_find_nothing_in_a_correct_protocol(case, tmp_path):
     assert {short.result.verdict for short in short_runs(load(case.write(tmp_path)), 4)} == {"idle"}
 
 
+@pytest.mark.extra
 def test_a_seed_keeps_the_result_of_its_long_run_and_to_its_budget(trial):
     topology = trial()
     long_run = runner.run(topology, runner.plan_of(topology, 1))
@@ -300,6 +302,7 @@ def test_a_nemesis_is_all_that_its_topology_gets(trial):
     assert outcome_of(trial(more="nemesis: [{at: 1s, do: pause, node: total, for: 1s}]")).result.short_runs == 0
 
 
+@pytest.mark.extra
 def test_a_storm_causes_no_fault_that_the_trial_leaves_out(trial):
     runs = short_runs(trial(sim="without: [power, cut, slow]"), 60)
     faults = [fault for short in runs for fault in short.plan.faults]
@@ -318,6 +321,7 @@ def test_a_node_that_asks_for_a_pause_before_its_restart_gets_it(tmp_path):
     assert {fault.at_once for fault in faults if fault.do in ("kill", "power")} == {False}
 
 
+@pytest.mark.extra
 def test_no_fault_of_any_run_is_aimed_at_a_spared_node(trial):
     topology = trial(sim="spare: total")  # a crash would lose its sum
     plans = [*(runner.plan_of(topology, seed) for seed in range(20)), *(each.plan for each in short_runs(topology, 20))]
@@ -367,6 +371,7 @@ def test_a_check_that_counts_on_a_long_run_gets_a_warning_and_raises_no_alarm(tr
     assert runner.run(topology, doubt.plan).because == doubt.result.because
 
 
+@pytest.mark.extra
 @pytest.mark.parametrize("written", [{"workload": "Careless"}, {"judges": "./totals.py:answered"}], ids=str)
 def test_an_uncaught_failure_or_a_history_without_its_end_gets_no_warning(trial, written):
     outcome = outcome_of(trial(**written), depth=5)
@@ -374,6 +379,7 @@ def test_an_uncaught_failure_or_a_history_without_its_end_gets_no_warning(trial,
     assert (outcome.result.verdict, outcome.doubts, outcome.lack) == ("ok", (), "")
 
 
+@pytest.mark.extra
 @LIGHT_OR_NOT
 def test_a_users_judge_convicts_by_a_run_that_has_all_that_a_long_run_has(trial, paths):
     topology = trial(judges="./totals.py:grows", sim=f"clients: 3{paths}")
@@ -396,6 +402,7 @@ def test_a_users_judge_convicts_a_bug_that_needs_a_fault_in_the_first_moments(tr
     assert min(fault.at_ns for fault in found.plan.faults if not fault.others) < 500_000_000
 
 
+@pytest.mark.extra
 def test_clients_that_set_something_up_begin_together_and_without_faults(trial, monkeypatch):
     runs = []
 
@@ -418,6 +425,7 @@ def test_a_client_whose_first_message_is_an_operation_sets_nothing_up(trial):
     assert not has_set_up(topology, runner.plan_of(topology, 1))
 
 
+@pytest.mark.extra
 def test_a_client_that_complains_of_a_later_fault_is_heard(trial):
     topology = trial("Complainer", judges="", sim="")
     plan = replace(runner.plan_of(topology, 1), faults=())
@@ -480,6 +488,7 @@ def test_the_bundle_of_a_short_run_repeats_it(trial, tmp_path, capsys):
     assert again == found | {"short_runs": 0}
 
 
+@pytest.mark.extra
 def test_the_summary_has_the_figures_of_the_long_runs_also_if_a_short_run_fails(trial, tmp_path, capsys):
     topology = trial("Once", sim="")
     long_runs = [runner.run(topology, runner.plan_of(topology, seed)) for seed in (1, 2)]

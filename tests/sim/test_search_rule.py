@@ -123,6 +123,7 @@ def test_a_judge_may_rely_on_the_first_request_of_any_client(trial):
     assert not counts(trial(JUDGED), loss(0))
 
 
+@pytest.mark.extra
 def test_a_judge_may_rely_on_the_second_request_of_any_client(trial):
     assert not counts(trial(JUDGED + ", settings: {greets: true}"), loss(150))
 
@@ -135,6 +136,7 @@ def test_a_check_at_rest_may_rely_on_the_first_request(trial):
     assert not counts(trial(AT_REST + "[./tank.py:is_full]"), loss(0), stops_clients=True)
 
 
+@pytest.mark.extra
 def test_a_check_at_rest_may_rely_on_the_length_of_a_long_run(trial):
     topology = trial(AT_REST + "[./tank.py:is_popular]")
     plan = replace(runner.plan_of(topology, 1), faults=())

@@ -28,6 +28,7 @@ def rusty(faults):
     return tanks.topology(more="settings: {rusts: true}", faults=faults)
 
 
+@pytest.mark.extra
 def test_the_time_before_the_needed_fault_is_cut_with_its_operations():
     result, found = shrunk(rusty(NOISE + ", {at: 6s, do: kill, node: tank}"))
 
@@ -37,6 +38,7 @@ def test_the_time_before_the_needed_fault_is_cut_with_its_operations():
     assert found.result.simulated_s < result.simulated_s - 5
 
 
+@pytest.mark.extra
 def test_no_accepted_run_is_longer_than_the_one_before():
     """Without the first kill, the second one causes the same failure, but later."""
     spans_s = []
@@ -59,6 +61,7 @@ def test_a_bug_that_shows_later_with_fewer_clients_keeps_its_clients():
     assert found.result.simulated_s <= result.simulated_s
 
 
+@pytest.mark.extra
 def test_the_end_and_the_last_operations_of_a_judged_run_are_cut():
     trial = stage.topology(register="careless: true", faults="{at: 1s, do: power, node: register}", span="6s")
     seed = next(seed for seed in range(20) if stage.run(trial, seed).evidence)

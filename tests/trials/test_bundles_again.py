@@ -108,6 +108,7 @@ def test_a_run_without_a_verdict_does_not_count_as_a_fix(sim, monkeypatch):
     assert "it is not known whether the failure in" in sim(BUNDLE, "--record", "off", code=1).err
 
 
+@pytest.mark.extra
 def test_shrinking_reports_only_the_numbers_that_have_shrunk(sim):
     first = sim(BUNDLE, "--shrink", code=3).out
     second = sim(BUNDLE, "--shrink", code=3).out

@@ -117,6 +117,7 @@ def test_the_story_of_a_stuck_run_goes_to_its_end():
     assert any("answer to Fill: AskTimeout" in line for line in lines[-6:])
 
 
+@pytest.mark.extra
 def test_the_replay_of_a_shrunk_failure_stops_in_the_shrunk_run(sim):
     said, replayed = sim("--shrink", "--record", "full", **RUSTY)
 
@@ -149,6 +150,7 @@ def test_a_run_that_does_not_repeat_has_no_place():
     assert located(topology, plan, replace(result, wrong_ns=result.wrong_ns + 1)).place is None
 
 
+@pytest.mark.extra
 def test_a_story_has_the_messages_between_nodes_and_folds_their_repetition():
     lines = story(*failure(tanks.topology(**RUSTY)))
 
@@ -181,6 +183,7 @@ def test_a_late_message_says_how_long_it_took():
     assert any(re.match(r"tank/\d -> tank/1 Ping.* \[sent 5\d\d.*ms before\]", line) for line in lines)
 
 
+@pytest.mark.extra
 def test_a_long_run_keeps_its_last_inputs(monkeypatch):
     topology, plan, result = failure(tanks.topology(**RUSTY))
     place = located(topology, plan, result).place

@@ -42,6 +42,7 @@ def blocks(printed):
     return {actor: [line.partition(" s  ")[2] for line in lines.splitlines()] for actor, lines in found}
 
 
+@pytest.mark.extra
 def test_the_last_changes_end_with_the_input_that_broke_the_invariant(sim, capsys):
     said = sim("tanks.yaml", "--seed", "1", **RUSTY)
 
@@ -124,6 +125,7 @@ def test_a_word_of_the_sentence_that_is_routine_selects_no_change(tmp_path, coun
     assert len(selected(tmp_path, "it was aborted", inputs)) == shown
 
 
+@pytest.mark.extra
 def test_only_the_first_failure_and_some_actors_are_replayed(sim, monkeypatch):
     monkeypatch.setattr(changes, "ACTORS_MAX", 1)
     said = sim("tanks.yaml", "--seeds", "1..2", **RUSTY)
@@ -138,6 +140,7 @@ def test_no_changes_are_printed_into_json_or_without_recordings(sim, flags):
     assert "changes of" not in sim("tanks.yaml", "--seed", "1", *flags, client="Pourer").out
 
 
+@pytest.mark.extra
 def test_a_story_has_the_changes_below_their_messages(sim):
     sim("tanks.yaml", "--seed", "1", **RUSTY)
 

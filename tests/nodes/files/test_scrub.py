@@ -252,6 +252,7 @@ def test_a_record_that_is_found_damaged_during_a_merge_is_not_merged_away() -> N
 
 
 # --- scrubbing
+@pytest.mark.extra
 def test_a_scrub_looks_at_everything_once_a_round() -> None:
     stage = Stage(2, scrub_every=7 * DAY_NS, segment_size=70_000)
     big = content_of(9_000_000)
