@@ -154,12 +154,14 @@ class Relay:
         self.is_cut = False
         self.writers: list[list[asyncio.StreamWriter]] = []  # the two of each connection
         self._servers: list[asyncio.Server] = []
+        self._tasks: list[asyncio.Task] = []  # keeps the collector from ending one that waits for ever
 
     async def before(self, endpoint: str) -> str:
         return "|".join([await self._serve(address) for address in endpoint.split("|")])
 
     async def _serve(self, address: str) -> str:
         async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            self._tasks.append(asyncio.current_task())
             with contextlib.suppress(OSError, asyncio.CancelledError), contextlib.ExitStack() as stack:
                 stack.callback(writer.transport.abort)
                 far_reader, far_writer = await asyncio.open_connection(*addresses.split(address))
