@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import asyncio
+import cProfile
 import functools
 import re
 from collections.abc import Iterator
@@ -114,6 +115,13 @@ def test_each_of_our_tests_has_checks_and_a_method_of_a_user_is_not_called() -> 
 @pytest.mark.no_invariants
 def test_a_test_that_breaks_zactor_on_purpose_can_go_without_checks() -> None:
     assert ledger_after([-1]).checks == 0
+
+
+def test_no_check_adds_to_the_calls_that_a_test_counts() -> None:
+    with checking("all"), cProfile.Profile():
+        ledger = ledger_after([1, 2])
+
+    assert ledger.checks == 0
 
 
 def test_checks_are_thinned_by_the_size_of_the_state_and_alike_in_each_run() -> None:

@@ -208,8 +208,7 @@ class _Checks:
         if pace.turns_to_skip:
             pace.turns_to_skip -= 1
             return
-        is_measured = sys.getprofile() or sys.gettrace() or tracemalloc.is_tracing()
-        if self.turns == "none" or self.broken is not None or is_measured:
+        if self.turns == "none" or self.broken is not None or _is_measured():
             return
         with _without_collector():
             found, references = scope.walk(roots())
@@ -229,6 +228,13 @@ class _Checks:
                 raise BrokenInvariant(f"a fault of zactor: {_class_of(rule)} has broken its rule: {text}") from error
         if self.expected:
             self.expected -= {_class_of(rule) for rule, _ in found}
+
+
+def _is_measured() -> bool:
+    """Return whether a test counts calls or memory now. Since Python 3.12, `cProfile` uses `sys.monitoring`."""
+    if sys.version_info >= (3, 12) and sys.monitoring.get_tool(sys.monitoring.PROFILER_ID):
+        return True
+    return bool(sys.getprofile() or sys.gettrace() or tracemalloc.is_tracing())
 
 
 @contextmanager
