@@ -168,7 +168,9 @@ def test_leaders_of_both_versions_go_on_with_the_changes_of_the_other(group: Gro
     group.remove(4)
     group.stays(0, 1, 2, 3)
 
+    group.run("stop kv/4")  # in Paxos, it runs for leader at the same moment as kv/1, and may always win
     group.let_lead(1, 2)
+    group.run("start kv/4")
     group.stays(0, 1, 2, 3)
     group.remove(3)
     group.run("stop kv/3")  # in Paxos, two peers that are no acceptors would hand over only to each other
