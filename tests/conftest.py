@@ -241,12 +241,14 @@ def secrets_of_this_file_only() -> Iterator[None]:
 @pytest.fixture(scope="module", autouse=True)
 def no_tracer_left_on(request: pytest.FixtureRequest) -> Iterator[None]:
     """A tracer or profiler that stays on would switch off the invariants of all later tests."""
-    before = sys.gettrace(), sys.getprofile()
+    was_measured = invariants.is_measured()
+    tracer = sys.gettrace()
+    profiler = sys.getprofile()
     yield
-    after = sys.gettrace(), sys.getprofile()
-    sys.settrace(before[0])
-    sys.setprofile(before[1])
-    assert any(before) or not any(after), f"a test of {request.path.name} has left on {after}"
+    is_measured = invariants.is_measured()
+    sys.settrace(tracer)
+    sys.setprofile(profiler)
+    assert was_measured or not is_measured, f"{request.path.name} has left a tracer, a profiler or tracemalloc on"
 
 
 @pytest.fixture

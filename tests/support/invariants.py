@@ -208,7 +208,7 @@ class _Checks:
         if pace.turns_to_skip:
             pace.turns_to_skip -= 1
             return
-        if self.turns == "none" or self.broken is not None or _is_measured():
+        if self.turns == "none" or self.broken is not None or is_measured():
             return
         with _without_collector():
             found, references = scope.walk(roots())
@@ -230,7 +230,7 @@ class _Checks:
             self.expected -= {_class_of(rule) for rule, _ in found}
 
 
-def _is_measured() -> bool:
+def is_measured() -> bool:
     """Return whether a test counts calls or memory now. Since Python 3.12, `cProfile` uses `sys.monitoring`."""
     if sys.version_info >= (3, 12) and sys.monitoring.get_tool(sys.monitoring.PROFILER_ID):
         return True

@@ -113,8 +113,7 @@ def main(words: list[str]) -> int:
 def pytest_command(words: list[str], choice: Choice) -> list[str]:
     """Return the command of pytest. It gets a worker for each core, and spare ones, since tests also wait.
 
-    The costly tests wait most, for the processes that they start. With one spare worker, they leave the cores idle for
-    a seventh of the time.
+    The costly tests wait most, for the processes that they start. So they get a second spare worker.
     """
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     spare = 2 if choice.set_flag == f"--{COSTLY}" else 1
