@@ -218,10 +218,10 @@ def part(number: int, *items: int) -> StreamPart:
 @pytest.mark.parametrize(
     ("parts", "got", "text"),
     [
-        ([part(0, *range(200)), part(1, *range(57))], 200, "more items came than the reader has allowed"),
-        ([part(0, 0), part(0, 0)], 1, "part 0 came twice"),
-        ([part(1, 1)], 0, "it ended after 0 items, of which 0 came"),
-        ([part(0, 0), part(2, 2)], 1, "it ended after 0 items, of which 1 came"),
+        ([part(0, *range(200)), part(1, *range(57))], 200, "more items than the reader had allowed"),
+        ([part(0, 0), part(0, 0)], 1, "part 0 of the stream has arrived twice"),
+        ([part(1, 1)], 0, "ended after 0 items; 0 arrived in order"),
+        ([part(0, 0), part(2, 2)], 1, "ended after 0 items; 1 arrived in order"),
         ([StreamPart(0, 2, joined([b"\x00"]), (), None)], 0, "expected 2 items, found 1"),
     ],
 )
@@ -319,7 +319,11 @@ def test_a_replay_finds_an_item_that_differs() -> None:
 
 @pytest.mark.parametrize(
     ("count", "numbers", "got", "text"),
-    [(3, (2, 1, 0), 3, None), (3, (0, 1), 2, "ended after 3 items"), (3, (0, 2, 2), 1, "part 2 came twice")],
+    [
+        (3, (2, 1, 0), 3, None),
+        (3, (0, 1), 2, "ended after 3 items"),
+        (3, (0, 2, 2), 1, "part 2 of the stream has arrived twice"),
+    ],
 )
 def test_parts_are_sorted_and_a_stream_with_too_few_does_not_look_complete(
     virtual: Stage, count: int, numbers: tuple[int, ...], got: int, text: str | None

@@ -282,7 +282,7 @@ class _Freezer:
 
     def _attribute(self, value: Any) -> Any:
         if self._is_in_error:
-            return unkept(NotRecordable("an attribute of an exception within another"))
+            return unkept(NotRecordable("the attributes of a nested exception are not recorded"))
         inner = _Freezer(False, ATTRIBUTE_ITEMS_MAX, may_share=True)
         inner._is_in_error = True
         try:

@@ -64,7 +64,7 @@ def test_an_ask_whose_session_was_dropped_after_its_commit_is_not_repeated_in_th
 
     carts.new_terms()
 
-    with pytest.raises(OutcomeUnknown, match="dropped the session"):
+    with pytest.raises(OutcomeUnknown, match="no longer remembers"):
         answer.result()
     assert virtual.ask("carts:ada", Items()) == ["tea"]
 

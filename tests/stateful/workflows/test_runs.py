@@ -86,7 +86,7 @@ def test_a_second_start_gives_the_same_run_and_an_ask_of_the_first_message_waits
 def test_a_caller_that_leaves_cancels_nothing_and_callers_that_wait_hold_up_nobody(virtual, shop):
     waiting = [virtual.start_ask("checkouts:17", Place(), 2) for _ in range(600)]
     assert virtual.ask("checkouts:17", GetStatus(), 1).status == "running"
-    with pytest.raises(AskTimeout, match="checkouts:17 has not ended in time; it goes on"):
+    with pytest.raises(AskTimeout, match="checkouts:17 has not ended in time, and keeps running"):
         waiting[-1].result()
     virtual.tell("checkouts:17", Approve())
     assert virtual.ask("checkouts:17", GetResult()) == "receipt-500"

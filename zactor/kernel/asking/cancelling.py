@@ -79,7 +79,7 @@ def post_cancel(kernel: Kernel, wait: Wait, withdraws: bool) -> None:
     if target is None or (link := target.peer) is None:
         return
     if (withdraws or not wait.flags & JOB) and kernel.peers.withdraw_large(wait, TAKEN_BACK):
-        kernel.settle(wait, None, NotBegun(f"{format_id(wait.id)} was taken back before {target.name} began"))
+        kernel.settle(wait, None, _not_begun(wait.id, target.name))
         return
     if not withdraws:  # the body of a `$cancel` is None if the asker is gone, and True if the ask is withdrawn
         kernel.mailroom.post_control(link, "$cancel", target.name, asker, None, wait.id)
@@ -206,10 +206,13 @@ def _leave_batch(kernel: Kernel, cell: Cell, batch: BatchAsk, ask_id: int, proce
 def _drop(kernel: Kernel, cell: Cell, mail: Mail) -> None:
     if mail.size:
         kernel.free(cell, mail.size)
-    text = f"{format_id(mail.id)} was taken back before {cell.name} began"
-    kernel.dead_letter(TAKEN_BACK, mail, cell.name, NotBegun(text))
+    kernel.dead_letter(TAKEN_BACK, mail, cell.name, _not_begun(mail.id, cell.name))
     if cell.waiters or cell.paused or cell.dispatcher is not None:
         kernel.schedule(cell)  # its turn lets senders in, and looks at the new head of the mailbox
+
+
+def _not_begun(ask_id: int, receiver: str) -> NotBegun:
+    return NotBegun(f"the ask {format_id(ask_id)} was taken back before {receiver} began to handle it")
 
 
 # --- in the turn of that actor
@@ -298,7 +301,8 @@ def _acknowledge(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk) -> None:
     asks = [mail.ask for mail in ask.mails] if isinstance(ask, BatchAsk) else [ask]
     for each in asks:
         if each is not None and each.flags & WITHDRAWN:
-            kernel.fail_ask(each, AskCancelled(f"{format_id(each.id)} was cancelled after {cell.name} had begun"))
+            text = f"the ask {format_id(each.id)} was cancelled after {cell.name} had begun to handle it"
+            kernel.fail_ask(each, AskCancelled(text))
 
 
 def _forget_later(kernel: Kernel, cell: Cell, ask_id: int) -> None:

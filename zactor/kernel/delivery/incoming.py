@@ -289,7 +289,10 @@ class IncomingMail:
         if count >= cell.capacity or cell.bytes >= MAILBOX_BYTES:
             self._pause(cell, link)
             if isinstance(mail.ask, RemoteAsk) and count >= cell.capacity and not _is_limited_by_sender(mail.ask):
-                full = Overloaded(f"{count} messages wait at {cell.name} until {link.process} has read its answers")
+                full = Overloaded(
+                    f"the process {link.process} reads answers too slowly, so {cell.name} has put {count} of its "
+                    "messages on hold and accepts no more"
+                )
                 self._kernel.dead_letter("full", mail, cell.name, full)
                 return False
         cell.bytes += mail.size

@@ -290,7 +290,8 @@ class Mailroom:
             if waiting is wait:
                 queue.remove(entry)
                 self._kernel.dead_letter("full", mail, target.name)
-                self._kernel.settle(wait, None, Overloaded(f"{target.name} had no capacity in time"))
+                text = f"{target.name} had no capacity in time: its queue stayed full, so the message was not sent"
+                self._kernel.settle(wait, None, Overloaded(text))
                 return
 
     def resume(self, cell: Cell) -> None:

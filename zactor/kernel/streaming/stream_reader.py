@@ -101,10 +101,10 @@ class StreamInflow:
         self._held_items += part.count
         self._held_bytes += part.size
         if self._held_items > WINDOW_ITEMS or self._held_bytes > HELD_BYTES_MAX:
-            self.stop(Unhandled(f"{self.name}: more items came than the reader has allowed"))
+            self.stop(Unhandled(f"{self.name}: the writer sent more items than the reader had allowed"))
             return
         if part.number < self._parts or part.number in self._early:
-            self.stop(Unhandled(f"{self.name}: part {part.number} came twice"))
+            self.stop(Unhandled(f"{self.name}: part {part.number} of the stream has arrived twice"))
             return
         self.deadline_ns = self._kernel.world.now_ns() + self._timeout_ns
         if part.number == self._parts and not (self._early or part.is_large):  # a shortcut for the usual case
@@ -135,7 +135,9 @@ class StreamInflow:
         self.has_ended = True
         self._error = wait.error
         if wait.error is None and ((count := _count_in(wait.value)) != self._items or self._early):
-            self._error = Unhandled(f"{self.name}: it ended after {count} items, of which {self._items} came")
+            self._error = Unhandled(
+                f"{self.name}: the stream ended after {count} items; {self._items} arrived in order"
+            )
         self.on_news()
 
     def has_news(self) -> bool:

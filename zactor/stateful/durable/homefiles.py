@@ -78,7 +78,7 @@ def is_damaged(state: Path, folder: str) -> bool:
 
 def read_home(folder: Path) -> States:
     """Return the entries of all actors of a home, whose process may be running. Raises `Corrupt`."""
-    problem = Corrupt(f"the journals in {folder} change all the time")
+    problem = Corrupt(f"cannot read the journals in {folder}: they changed during each attempt")
     for _ in range(ATTEMPTS):
         states: States = {}
         known = length_in((folder / LENGTH).read_bytes() if (folder / LENGTH).exists() else b"")

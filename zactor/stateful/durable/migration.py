@@ -94,7 +94,7 @@ class Ownership:
         return found
 
     async def _states_of(self, owner: str) -> States:
-        problem = Corrupt(f"the journals of {owner} change all the time")
+        problem = Corrupt(f"cannot read the journals of {owner}: they changed during each attempt")
         for _ in range(ATTEMPTS):
             states: States = {}
             known = length_in(await self._do(Read(DURABLE, f"{owner}/{LENGTH}", 0, -1)))

@@ -29,7 +29,7 @@ UNAWAITED_SIZE_MAX = 128 << 20
 
 def replaced() -> Cancelled:
     """Return the error of an `emit` that comes too late."""
-    return Cancelled("this attempt is over, so it can emit no more")
+    return Cancelled("this attempt of the step has ended, so it can emit no more items")
 
 
 class Emitter:

@@ -206,7 +206,7 @@ class NodeRoutes:
         route = routed.route
         is_served = route is not None and route.leader is not None and route.leader.name in self._answers
         if is_served and routed.sort == WAITING:
-            self.fail(routed, AskTimeout(f"{self.name}{routed.place} has not ended in time; it goes on"))
+            self.fail(routed, AskTimeout(f"{self.name}{routed.place} has not ended in time, and keeps running"))
             return
         reasons = [each.troubles.get(route.shard, "") for each in self._answers.values()] if route else []
         because = next(filter(None, reasons), "")
@@ -324,7 +324,8 @@ class NodeRoutes:
             if isinstance(error, Forbidden):
                 self.fail(routed, error)
             elif routed.place:
-                self.fail(routed, Unhandled(f"{self.name} has no keys: write {self.name}, or keyed=True at its class"))
+                fix = f"write {self.name} without a key, or declare its class with keyed=True"
+                self.fail(routed, Unhandled(f"{self.name} has no keys: {fix}"))
             else:
                 self.fail(routed, ActorStopped(f"there is no actor {self.name}"))
 
@@ -336,7 +337,7 @@ class NodeRoutes:
         waiting = self.messages()
         for routed in waiting:
             if routed.open:
-                self.fail(routed, ActorStopped(f"{self.name} has another number of shards now"))
+                self.fail(routed, ActorStopped(f"the number of shards of {self.name} changed during the request"))
         for route in self._routes:
             route.close()
         self._early = []
@@ -528,9 +529,9 @@ class ShardRoute:
         self._flying.clear()
         for routed in [each for each in self.messages.values() if each.open]:
             if routed.sort == TOLD:  # its sender has to know that it comes a second time
-                self._node.fail(routed, ConnectionLost(f"shard {self.shard} of {self._node.name} has another leader"))
+                self._node.fail(routed, ConnectionLost(f"shard {self.shard} of {self._node.name} has a new leader"))
             elif self._forgotten and routed.sort in IN_SESSION:
-                self._node.fail(routed, ActorStopped("its shard has dropped the session in which this was asked"))
+                self._node.fail(routed, ActorStopped("the shard no longer remembers if it handled this request"))
         if self._forgotten:
             self._session = ""
             self._session_time_min = int(self._forgotten[1:12], 16) + 1  # the time in the id: see `_new_session`
