@@ -716,9 +716,6 @@ class Stat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
     - `origin` lets you detect appends. If two versions have the same `id` and the same `origin`, the newer version is
       the older version with more bytes at its end.
 
-    Old versions of the metadata server have no file ids. With such a server, `id` has its default value, and so do
-    all fields that follow `id` in this class.
-
     **Be careful when you compare checksums.** Two files with equal content are only sure to have the same `checksum` if
     both of these are true:
 

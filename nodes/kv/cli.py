@@ -69,9 +69,9 @@ BoundOption = Annotated[
     str, typer.Option("--bound", metavar="DURATION", help="With --read bounded: how old an answer may be.")
 ]
 PrefixOption = Annotated[bool, typer.Option("--prefix", help="All keys that begin with KEY.")]
-KeyArgument = Annotated[str, typer.Argument(metavar="KEY")]
+KeyArgument = Annotated[str, typer.Argument(metavar="KEY", help="A key of the store.")]
 LeaseArgument = Annotated[int, typer.Argument(metavar="LEASE", help="The lease's number.")]
-NameArgument = Annotated[str, typer.Argument(metavar="NAME")]
+NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="The name for which the callers compete.")]
 TtlOption = Annotated[
     str,
     typer.Option(
@@ -586,9 +586,11 @@ def load_(
     clients: Annotated[
         int, typer.Option("--clients", metavar="COUNT", min=1, help="How many clients send requests at the same time.")
     ] = 16,
-    keys: Annotated[int, typer.Option("--keys", metavar="COUNT", min=1)] = 10_000,
+    keys: Annotated[int, typer.Option("--keys", metavar="COUNT", min=1, help="How many keys to use.")] = 10_000,
     for_: Annotated[str, typer.Option("--for", metavar="DURATION", help="How long to run.")] = "10s",
-    size: Annotated[int, typer.Option("--size", metavar="BYTES", min=1, max=op.VALUE_SIZE_MAX)] = 256,
+    size: Annotated[
+        int, typer.Option("--size", metavar="BYTES", min=1, max=op.VALUE_SIZE_MAX, help="The size of each value.")
+    ] = 256,
     reads: Annotated[
         float, typer.Option("--reads", metavar="SHARE", min=0, max=1, help="The share of reads in all operations.")
     ] = 0.5,

@@ -52,9 +52,9 @@ app = Commands(no_args_is_help=True, add_completion=False, help="The clocks of a
 def status(node: NodeOption = None, flags: TopologyFlags = ONLY, json: JsonOption = False) -> None:
     """Show the source and the error bound of each clock.
 
-    OFFSET is how far the source is ahead of the clock, or of the machine's clock while the status is unsynced. DELAY is
-    the round trip. REACH has a bit for each of the last eight polls. The exit code is 1 while a clock is unsynced or
-    does not answer.
+    OFFSET is how far the source is ahead of the clock. While a clock is unsynced, OFFSET compares the source with the
+    computer's own time instead. DELAY is the round trip. REACH has a bit for each of the last eight polls. The exit
+    code is 1 while a clock is unsynced or does not answer.
     """
 
     async def work(client: TopologyClient, names: list[str]) -> int:

@@ -32,6 +32,10 @@ def test_the_page_of_all_verbs_says_what_they_say(golden: Callable[[Path, str], 
     golden(COMMANDS, commands())
 
 
+def test_each_argument_and_flag_has_a_help_text() -> None:
+    assert [row for row in commands().splitlines() if "` | . " in row] == []
+
+
 def test_the_list_of_verbs_says_what_the_verbs_say() -> None:
     """It reads their texts where they are written, without importing them."""
     root: Any = typer.main.get_command(app)

@@ -161,8 +161,7 @@ class LogFiles(Generic[H]):
     def written_format(self) -> int:
         """The version of the file format in which this member writes new files.
 
-        This is normally `self.format + 1`. A group that was created by zactor 0.4.0 or earlier has no cluster id, and
-        stays with the older version `self.format`.
+        This is `self.format + 1` if the group has a cluster id, as every new group does, and `self.format` otherwise.
         """
         return self.format + 1 if self.has_origin else self.format
 

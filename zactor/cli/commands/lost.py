@@ -92,8 +92,8 @@ def lost(
 ) -> None:
     """Show dead letters: messages that nobody handled, each with the reason. `-n` selects their receivers.
 
-    Many similar messages share a row, even if they waited in an outbox. Attempts that failed and were then repeated are
-    listed, too. `lost` and `ps` show the same counts, since the topology's start.
+    Similar messages are grouped in one row, and so are similar messages from an outbox. Attempts that failed and were
+    then repeated are listed, too. `lost` and `ps` show the same counts, since the topology's start.
 
     A killed process loses at most its last second of counts, and the counts of other hosts can be a second behind. For
     messages that were on their way to a killed process, in its mailboxes or in its handlers, you get only upper bounds.

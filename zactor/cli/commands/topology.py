@@ -159,8 +159,8 @@ def up(
     Without `--code`, changed code is loaded only for workflows. `--watch` does what `--code` does, whenever you save a
     Python file, the topology or an env_file.
 
-    `--back` and `--accepted` run a stored release, and `runs --releases` lists these releases. Only secrets are read
-    again from their sources, and `--set` can change only secrets.
+    `--back` and `--accepted` run a stored release, and `runs --releases` lists these releases. A stored release keeps
+    its settings. Secrets are the exception: they are read again from their sources, and `--set` can change them.
     """
     if pods:
         from zactor.cli.pods import run_launcher
@@ -541,7 +541,8 @@ def check(
 
     Like `up`, `restart`, `graph`, `export` and `kinds`, it imports your files and plugins in a temporary process. The
     output of that process is discarded. At the end it is killed with all its children, and its exit handlers do not
-    run. If a file fails to import there, it is tried again without the modules and variables of the other files.
+    run. All files share that process. So if a file fails to import, it is tried again without the modules and
+    environment variables that the other files have left behind.
 
     A Python socket that binds a fixed port during the import gets a free port on 127.0.0.1, since the running node may
     hold that port. If a C library fails to bind a port, the import is tried again in a separate network namespace,
@@ -549,7 +550,8 @@ def check(
 
     `sim`, `chaos` and `replay` import your files themselves, with free ports and with their output hidden.
     `up --inline` and `zactor.launch` import them as any program does. `ps`, `logs`, `trace`, `down` and `stop` import
-    nothing. `ask` and `send` use a temporary process only while no worker of a balancer can be reached.
+    nothing. Neither do `ask` and `send`, unless you address a balancer and none of its workers can be reached. They
+    then use a temporary process.
     """
     from zactor.topology.costs import costs, differences, without_effect
     from zactor.topology.subscriptions import doubtful_patterns

@@ -79,8 +79,8 @@ def trace(
     A message that was sent several times has only one row. Log events carry the id of the attempt that was handled,
     which may differ from the id in the row. This command and `replay --stop-at` accept both ids.
 
-    The timer of an entity is shown below the first message of the request that set the timer, or below the last message
-    of that request that the entity had handled.
+    The timer of an entity is shown within the request that set it. It appears either below the request's first message,
+    or below the last of the request's messages that this entity had handled.
     """
     conditions = [WhereCondition(each) for each in fields or ()]
     if conditions and ":" in message:

@@ -374,10 +374,11 @@ def restore(
 ) -> None:
     """Replace the attributes and timers of a running durable node by those in a file.
 
-    Messages that the node has handled since the save do not come again. Messages that it has sent still arrive.
+    Messages that the node has handled since the file was written do not come again. Messages that it has sent still
+    arrive.
 
     The state is replaced wholly or not at all, and an older state is upgraded. If you restore a run, the workflows that
-    began to wait for it after the save get no answer.
+    began to wait for it after the file was written get no answer.
     """
     timeout_s = seconds(timeout)
     path = file or _file_of(node)
@@ -425,12 +426,12 @@ def adopt(node: NodeArgument, timeout: TimeoutOption = "30s", flags: TopologyFla
     once, but the first ones may arrive out of order.
 
     Nobody notices the loss if the node has no durable peer, or if both were rolled back together. A sender that has
-    restarted since its last message misses two more cases. It does not notice that the receiver has lost its whole
-    state. If it has ever parked a message, it does not notice an older state either.
+    restarted since its last message does not notice that the receiver has lost its whole state. If such a sender has
+    ever parked a message, it also fails to notice that the receiver was rolled back.
 
     Suppose that a sender with an older state restarts, or loses the connection, before its first new message is
-    acknowledged. The messages that it has sent until then may be dropped as duplicates. Later messages arrive, and it
-    becomes degraded.
+    acknowledged. The messages that it has sent until then may be dropped as duplicates. Later messages arrive, and the
+    sender becomes degraded.
     """
     timeout_s = seconds(timeout)
 

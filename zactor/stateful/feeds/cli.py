@@ -34,8 +34,8 @@ def follow(
 ) -> None:
     """Print the items of a feed as they come, each with its offset.
 
-    The command ends when the run is done, and fails if the run was refused, cancelled or parked. Other feeds have no
-    end.
+    For the feed of a workflow's run, the command ends when the run is done. It fails if the run was refused, cancelled
+    or parked. The feed of an actor or an entity has no end.
     """
     timeout_s = None if timeout is None else seconds(timeout)
 

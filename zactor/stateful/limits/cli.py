@@ -47,8 +47,9 @@ def pause(address: LimitArgument, timeout: TimeoutOption = "60s", flags: Topolog
 
 
 def resume(address: LimitArgument, timeout: TimeoutOption = "30s", flags: TopologyFlags = ONLY) -> None:
-    """End the pause of a limit, or of one of its keys. For a key, this also ends the hold of a `RetryAfter`.
+    """End the pause of a limit, or of one of its keys.
 
+    If a step has raised `RetryAfter` to make a key wait, resuming that key ends the wait, too.
     Resuming the whole limit does not resume a paused key, and resuming a key does not resume the whole limit.
     """
     timeout_s = seconds(timeout)

@@ -161,7 +161,7 @@ def cancel(
     since: StartedSinceOption = None,
     until: StartedUntilOption = None,
     sql: SqlOption = None,
-    is_all: Annotated[bool, typer.Option("--all", help="Cancel all runs of the nodes that have not ended.")] = False,
+    is_all: Annotated[bool, typer.Option("--all", help="Cancel all unfinished runs of the nodes.")] = False,
     is_dry_run: DryRunOption = False,
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
@@ -262,14 +262,17 @@ def retry(
     attempt now, or as soon as its limit allows. That attempt uses none of its `retries`, and does not put off the next
     one. A run gets at most 1,000 extra attempts. `--status parked` leaves such steps alone.
 
-    If the exception came from a step, or from the failed handler of a durable actor, the retry repeats that step or
-    ask, and the other failed calls of that line. After a timeout of `receive` or `ask`, it takes a signal or an answer
-    that came late, unless the code now catches the timeout.
+    If a failed step has parked the run, the retry repeats that step. Likewise, it repeats an ask whose handler failed
+    in a durable actor. It also repeats the other failed calls from the same line of your code.
 
-    If the error passed through a `finally` or a `with`, that cleanup has had no effect yet, and runs once after the
-    retry. If an `except` block caught the error and awaited something, that block has really run. The step then cannot
-    be repeated, and the status says so. `lost retry` does the same as this command, and `lost drop` refuses a parked
-    run.
+    If a timeout of `receive` or `ask` has parked the run, the retry continues with a signal or an answer that has
+    arrived since. But if your code now catches the timeout, the run gets the timeout.
+
+    When an error parks a run, zactor holds back the cleanup of `finally` and `with` blocks. That cleanup runs once,
+    after the retry.
+
+    If an `except` block caught the error and awaited something, that block has really run. The step then cannot be
+    repeated, and the status says so. `lost retry` does the same as this command, and `lost drop` refuses a parked run.
     """
     timeout_s = seconds(timeout)
     wanted = selection_of(only, prefix, error, since, until, sql, will_act=True)
@@ -398,9 +401,9 @@ def check(
     The runs are those of that topology, whether it runs or not, or those of `--runs`. Exit code 4 means that a run
     would differ from its history, or that the code cannot read a feed. A file of `--runs` has no feeds.
 
-    `up`, `start` and `restart` make the same check. They read the runs of a stopped node from its folders, and copy
-    those of other hosts here meanwhile. `export kubernetes` reads them through kubectl, for at most 60 s; that was
-    tested against a stand-in for kubectl.
+    `up`, `start` and `restart` make the same check. They read the runs of a stopped node from its folders. Folders on
+    other hosts are copied to this computer for the check. `export kubernetes` reads the runs through kubectl, for at
+    most 60 s; that was tested against a stand-in for kubectl.
 
     In three cases a deploy warns instead of refusing: if it cannot read the runs; under systemd; and if the topology is
     down and only parked runs would differ from their histories. With `--adopt-state NODE`, or an export with
