@@ -6,6 +6,7 @@ import dataclasses
 import random
 import types
 from collections import Counter
+from decimal import Decimal
 from typing import Annotated, Any, AnyStr
 
 import msgspec
@@ -244,3 +245,42 @@ def test_a_plain_value_is_mapped_and_one_in_the_stored_form_is_left_as_it_is(bef
 @pytest.mark.parametrize("after", [tuple[Coins], dict[Coins, Coins]])
 def test_a_tuple_that_has_another_length_or_sort_now_is_left_to_the_decoder(after: Any) -> None:
     assert reading(after, layout_of(tuple[Money, Money]).text).map is None
+
+
+@pytest.mark.parametrize("new_field", [(str | Decimal, Decimal(1)), (Any, (1, 2)), (int, 2**70)])
+def test_the_default_of_a_new_field_keeps_its_class(new_field) -> None:
+    old, new = version(minute=int), version(total=new_field, minute=int)
+    assert read(old(minute=3), new) == new(minute=3)
+
+
+def test_a_new_field_of_a_nested_struct_stays_unset() -> None:
+    old = msgspec.defstruct("Patch", [("id", int)])
+    new = msgspec.defstruct("Patch", [("id", int), ("name", str | msgspec.UnsetType, msgspec.UNSET)])
+    assert read(version(patch=old)(patch=old(1)), version(patch=new)).patch == new(1)
+
+
+@pytest.mark.parametrize("appended", [(Any, (1, 2)), (int, 2**70), (int | msgspec.UnsetType, msgspec.UNSET)])
+def test_a_field_that_is_appended_to_a_key_or_to_the_item_of_a_former_tuple_gets_any_default(appended) -> None:
+    old = msgspec.defstruct("Key", [("id", int)], frozen=True, array_like=True)
+    new = msgspec.defstruct("Key", [("id", int), ("more", *appended)], frozen=True, array_like=True)
+    before = version(counts=dict[old | None, int], pair=tuple[old, old])
+    after = version(counts=dict[new | None, int], pair=list[new])
+
+    found = read(before(counts={old(1): 2}, pair=(old(3), old(4))), after)
+
+    assert found == after(counts={new(1): 2}, pair=[new(3), new(4)])
+
+
+@dataclasses.dataclass
+class Loose:
+    rest: Loose | Any = None
+
+
+@dataclasses.dataclass
+class Looser:
+    rest: Looser | Any = None
+    depth: int = 7
+
+
+def test_a_dict_in_a_union_with_any_is_not_taken_for_the_enclosing_struct() -> None:
+    assert read(version(top=Loose)(top=Loose({"k": 1})), version(top=Looser)).top == Looser({"k": 1})

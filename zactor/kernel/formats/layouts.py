@@ -27,7 +27,8 @@ from msgspec.msgpack import Ext
 from zactor.message import UNSIGNED, Message, is_repeated
 from zactor.system.checksum import crc32c
 from zactor.values.classes import defaults_of
-from zactor.values.codec import Pack, encode, packer
+from zactor.values.codec import Pack, encode, packed, packer
+from zactor.values.plain import Unkeepable
 from zactor.values.shapes import Bulk, Ref, fields_of, is_struct, names_of
 
 LAYOUT_BYTES_MAX = 16 << 10
@@ -333,11 +334,26 @@ def _plan_or_positions(writer: Node, kind: Any, within: _Enclosing) -> Mapper | 
     """Do as `_plan`, but leave a value as it is if its fields cannot be matched by name.
 
     Up to 0.6.0, the keys of a dict and a tuple that became a list went by position, so these are never refused.
+    Appended fields are left to the decoder, too, because the encoded form of a default may be no valid key.
     """
+    if _only_appends(writer, _node(kind, ())):
+        return None
     try:
         return _plan(writer, kind, within)
     except LayoutMismatch:
         return None
+
+
+def _only_appends(writer: Node, reader: Node) -> bool:
+    """Return whether two types are equal, except for further fields at the ends of the reader's structs."""
+    if _sort(writer) is None or _sort(writer) != _sort(reader):
+        return bool(writer == reader)
+    if _sort(writer) not in _STRUCTS:
+        return len(_parts(writer)) == len(_parts(reader)) and all(map(_only_appends, _parts(writer), _parts(reader)))
+    return len(_fields(writer)) <= len(_fields(reader)) and all(
+        theirs.name == ours.name and _only_appends(theirs.type, ours.type)
+        for theirs, ours in zip(_fields(writer), _fields(reader), strict=False)
+    )
 
 
 def _each(plans: list[Mapper | None]) -> Mapper:
@@ -367,6 +383,8 @@ def _plan_dict(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> M
 def _plan_union(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> Mapper | None:
     """Plan a union. A value does not name its arm, so at most one arm of a changed union may contain structs."""
     arms = _parts(writer) if _sort(writer) == "union" else [writer]
+    if "Any" in arms and Any in kinds:  # a struct travels in the stored form there, so a map is a plain dict
+        return None
     theirs = [arm for arm in arms if _has_fields(arm)]
     ours = [kind for kind in kinds if _has_fields(_node(kind, ()))]
     if not theirs and len(ours) > 1:
@@ -434,18 +452,28 @@ def _plan_struct(writer: Node, kind: Any, within: _Enclosing) -> Mapper:
         if isinstance(value, Ext):  # it names its own fields
             return value
         found = []
-        for place, plan, (name, _, _) in zip(places, plans, fields, strict=True):
+        for place, plan, (name, type_, _) in zip(places, plans, fields, strict=True):
             if place is None or (names[place] not in value if isinstance(value, dict) else place >= len(value)):
-                found.append(defaults[name]())
+                found.append(_packed_default(defaults[name](), type_))
             else:
                 each = value[names[place] if isinstance(value, dict) else place]
                 found.append(each if plan is None else plan(each))
-        return tuple(found) if is_array else dict(zip((name for name, _, _ in fields), found, strict=True))
+        if is_array:
+            return tuple(found)
+        return {name: each for (name, _, _), each in zip(fields, found, strict=True) if each is not msgspec.UNSET}
 
     within = within | {(_class_name(writer), kind): mapped}
     for place, (_, type_, _) in zip(places, fields, strict=True):
         plans.append(None if place is None else _plan(written[place].type, type_, within))
     return mapped
+
+
+def _packed_default(default: object, kind: Any) -> object:
+    """Prepare a default as a sender would, so that it keeps its class. Where a sender would refuse, leave it plain."""
+    try:
+        return packed(default, kind)
+    except Unkeepable:
+        return default
 
 
 def _needed(kind: Any) -> set[str]:
