@@ -137,3 +137,7 @@ def test_a_rebuilt_error_of_a_user_needs_no_hash():
     remember_places(error)
 
     assert raised_errors(error) == []
+
+
+def test_an_error_whose_class_names_no_module_is_a_users_error():
+    assert raised_errors(type("Generated", (Exception,), {"__module__": None})("no")) == []

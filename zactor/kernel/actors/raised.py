@@ -56,4 +56,4 @@ def raised_errors(error: BaseException | None) -> list[RaisedError]:
 def _may_have_note(error: BaseException) -> bool:
     kind = type(error)
     # A user's class may have no hash. Neither has the subclass of it that a replay makes in one of zactor's modules.
-    return is_own_module(kind.__module__) and kind.__hash__ is BaseException.__hash__
+    return is_own_module(str(kind.__module__)) and kind.__hash__ is BaseException.__hash__

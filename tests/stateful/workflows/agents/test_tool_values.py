@@ -66,7 +66,8 @@ def test_changed_data_and_varying_defaults_are_found_once_and_clients_are_ignore
 
 def test_a_class_with_its_own_equality_is_watched_and_a_set_of_objects_fails_no_step():
     compared = type("Deps", (), {"__eq__": lambda self, other: vars(self) == vars(other)})()
-    for deps, changed in ((compared, ["deps"]), ({type("Role", (), {})()}, [])):
+    by_attribute = type("Deps", (dict,), {"__slots__": (), "__getattr__": dict.__getitem__})()
+    for deps, changed in ((compared, ["deps"]), ({type("Role", (), {})()}, []), (by_attribute, [])):
         watch = ChangeWatch({"deps": deps}.copy, __name__)
         compared.calls = 1
         assert watch.changed() == changed

@@ -37,9 +37,9 @@ class ChangeWatch:
     def _snapshot(self) -> dict[str, object]:
         try:
             return {name: copied_with(value, self._data_of) for name, value in self._read().items()}
-        except (RuntimeError, ValueError):  # a thread changes a shared value, or a variable has no value yet
-            return {}
-        except TypeError:  # an object is a key, or in a set, where its attributes cannot take its place
+        except Exception:
+            # A thread may change a shared value, a variable may have no value yet, and a user's `__getattr__` may raise
+            # anything. This check only warns, so it must never fail the step.
             return {}
 
     def _data_of(self, value: object) -> object:
