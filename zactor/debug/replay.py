@@ -161,7 +161,7 @@ class Replay(IdleTap):
             kind: type[Actor] = find_class(module, name)
         except NotRecordable as problem:
             if story.damaged:
-                self._unread = f"its class: {problem}"
+                self._unread = f"the actor's class ({problem})"
                 return Actor
             raise UserError(f"{self._story.name}: {problem}") from None
         return kind
@@ -250,12 +250,12 @@ class Replay(IdleTap):
             if self._story.damaged:
                 difference = self._difference(self._damage_without_difference(self._story.damaged[0]))
         except SystemExit as problem:  # where the kernel calls no handler, as in an `__init__`
-            ended = Differs("all that follows", "the actor goes on", f"SystemExit: {problem}")
+            ended = Differs("the rest of the run", "the actor keeps running", f"SystemExit: {problem}")
             difference = self._difference(ended.with_traceback(problem.__traceback__))
         except Exception as problem:
             if not self._has_reached_damage():
                 raise
-            difference = self._difference(self._damaged_input(f"it cannot be replayed: {problem!r}"))
+            difference = self._difference(self._damaged_input(f"the damaged input cannot be replayed: {problem!r}"))
         if self._watched is not None and not stopped_at:
             try:
                 self._watched.end()  # of an input within which the replay has ended
@@ -321,11 +321,11 @@ class Replay(IdleTap):
         """
         turns = self._story.turns
         self._turn = turns[min(damage.next, len(turns) - 1)] if turns else None
-        return self._damaged(damage, "the same, as far as the recording can be read")
+        return self._damaged(damage, "no difference was found in the readable part of the recording")
 
     def _damaged(self, damage: Damage, replayed: str) -> Differs:
         output = output_after(self._story, self._turn, self._comparison.outputs)
-        return Differs(output, f"the record at offset {damage.offset} is damaged", replayed)
+        return Differs(output, f"unknown, because the record at offset {damage.offset} is damaged", replayed)
 
     # --- turns
     def _begin_at_checkpoint(self) -> None:

@@ -149,7 +149,7 @@ class RunFolder:
         wanted = [each for each, kind in kinds.items() if message in (wire_of(kind), short_name(kind))]
         if not wanted:
             known = sorted({short_name(kind) for kind in kinds.values()})
-            hint = did_you_mean(message, known) or f" It has: {', '.join(known) or 'none'}."
+            hint = did_you_mean(message, known) or f" The run has these types: {', '.join(known) or 'none'}."
             raise UserError(f"there is no message of type {message!r} in {self.folder.name}.{hint}")
         return messages.find(messages.id[np.isin(messages.kind, wanted)].item(-1))
 
@@ -188,7 +188,9 @@ class RunFolder:
                 node = RunNode(each.name, group, each.kind, process.name, process.host, each.targets(), is_recorded)
                 nodes.setdefault(each.name, node)
         if silent := [name for name, node in nodes.items() if not node.is_recorded]:
-            self.gaps.append(f"there is no recording of {', '.join(silent)}: only what others saw of them is shown")
+            self.gaps.append(
+                f"there is no recording of {', '.join(silent)}, so only messages recorded by other nodes are shown"
+            )
         return nodes
 
     def _lines(self) -> list[LogMark]:

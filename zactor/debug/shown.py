@@ -167,7 +167,7 @@ def output_after(story: ActorExtract, turn: Turn | None, count: int) -> str:
         return f"{known.wire} {format_id(number)} to {known.to}"
     if turn is not None and turn.mail and turn.mail[0].ask is not None:
         return f"the answer to {format_id(turn.mail[0].id)}"
-    return f"output {count}" if count else "all that it does"
+    return f"output {count}" if count else "the actor's output"
 
 
 def same_value(one: bytes, other: bytes, kind: Any) -> bool:

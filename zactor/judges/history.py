@@ -146,13 +146,13 @@ class _OperationLog:
     def problem(self, event: _Event) -> str | None:
         """Return why `event` cannot be the next event of the history, or None if it can."""
         if self._at_ns is not None and event.at < self._at_ns:
-            return f"it is at {event.at}, earlier than the line before it"
+            return f"the time of this event ({event.at}) is earlier than the time of the previous event"
         known = self.operations.get(event.id)
         if isinstance(event, _Invoke):
-            return None if known is None else f"operation {event.id} was invoked before"
+            return None if known is None else f"operation {event.id} is invoked twice"
         if known is None:
-            return f"operation {event.id} ends and was never invoked"
-        return None if known.outcome == "pending" else f"operation {event.id} has ended before"
+            return f"operation {event.id} ends, but no earlier line invokes it"
+        return None if known.outcome == "pending" else f"operation {event.id} ends twice"
 
     def add(self, event: _Event) -> None:
         """Begin or end an operation. The caller has checked the event with `problem`."""
@@ -263,7 +263,11 @@ def read(lines: Iterable[bytes], name: str) -> HistoryFile:
         if not line.strip():
             blank = blank or number
             continue
-        problem = f"a blank line {blank} among the events" if blank else _add_line(log, line)
+        problem = (
+            f"line {blank} is blank, but blank lines are allowed only at the end of the file"
+            if blank
+            else _add_line(log, line)
+        )
         if problem is not None:
             damage = f"{name}:{number}: {problem}"
             break
@@ -293,7 +297,7 @@ def _add_line(log: _OperationLog, line: bytes) -> str | None:
             log.add(event)
         return problem
     except (msgspec.DecodeError, UnicodeDecodeError, UserError) as error:
-        return f"it is not an event of a history ({error})" if line.endswith(b"\n") else "the line is cut off"
+        return f"this line is not a valid event ({error})" if line.endswith(b"\n") else "the line is cut off"
 
 
 def frozen(value: Any) -> Any:

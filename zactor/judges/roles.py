@@ -131,7 +131,7 @@ def discard(result: object) -> str:
 def _signs(function: Any) -> Iterator[tuple[Role, str]]:
     """Yield each hint at a role in a callable's attributes and signature: the role, and the hint in words."""
     if any(hasattr(function, part) for part in (*INVARIANT_METHODS, "is_local")):
-        yield "invariant", "has further parts"
+        yield "invariant", "defines `hear`, `see_files`, `see_folders` or `is_local`"
     try:
         signature = evaluated_signature(function)
     except (TypeError, ValueError):  # the object is not callable, or is written in C

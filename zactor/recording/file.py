@@ -569,7 +569,7 @@ class _Reader:
         if previous is not None and ordinal != previous + 1:
             self._damaged(at, f"segment {ordinal} follows segment {previous}")
         if not is_whole:
-            self._damaged(at, "the start of a segment is not as it was written", None)
+            self._damaged(at, "the header of a segment is damaged", None)
         at += _START.size
         while at + HEADER.size <= end and content[at : at + HEADER.size] != END:
             if _is_record(content, ordinal, at, end):
@@ -596,7 +596,9 @@ class _Reader:
             if _is_record(content, ordinal, found.start(), end):
                 self._damaged(at, f"{found.start() - at} bytes are not a record")
                 return found.start()
-        self._damaged(at, f"a record of {size} bytes is cut off" if after > end else "what follows is not a record")
+        self._damaged(
+            at, f"a record of {size} bytes is cut off" if after > end else "the rest of the segment has no valid record"
+        )
         return end
 
     def _record(self, at: int, size: int, *, is_whole: bool) -> None:

@@ -22,7 +22,7 @@ def aimless_warnings(topology: Topology, trial: Trial) -> Iterator[str]:
     for key, names in (("spare", trial.spare), ("steady", trial.steady), ("away", trial.away)):
         for name in names:
             if name == "*" or name[:1] == "@":
-                yield f"sim.{key}: {name!r} has no effect here; name nodes or replicas"
+                yield f"sim.{key}: {name!r} has no effect in this list, which takes only names of nodes or replicas"
     for index, path in enumerate(trial.paths):
         for text in _of_sides(largest, clients, path.nodes, path.others):
             yield f"sim.paths[{index}]: {text}"
@@ -35,7 +35,7 @@ def aimless_warnings(topology: Topology, trial: Trial) -> Iterator[str]:
 def _of_nodes(names: Sequence[str]) -> Iterator[str]:
     for name in names:
         if name[:1] == "@":
-            yield f"this has no effect on {name}, since only faults of the network hit a client"
+            yield f"this fault has no effect on {name}, since only network faults affect a client"
 
 
 def _of_sides(topology: Topology, clients: list[str], nodes: Sequence[str], others: Sequence[str]) -> Iterator[str]:
@@ -52,8 +52,8 @@ def _of_sides(topology: Topology, clients: list[str], nodes: Sequence[str], othe
     if unknown or (first and second):
         return
     yield (
-        "this has no effect, since no process is left for one side. A process that both sides name counts only for "
-        "the first: write [store/0, store], and not [store, store/0] or [store, store]"
+        "this entry has no effect, since one of its two sides has no process. A process that is listed on both sides "
+        "belongs only to the first side: write [store/0, store], and not [store, store/0] or [store, store]"
     )
 
 

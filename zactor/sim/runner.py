@@ -852,8 +852,8 @@ def bypass_warnings(topology: Topology) -> Iterator[str]:
         if fronts and role not in given:
             front = fronts[0]
             yield (
-                f"the workload's link {role} leads straight to {targets[0]}, so no request passes {front.node};"
-                f" choose its target under sim, as in links: {{{role}: {front.node}}}"
+                f"the workload's link {role} leads straight to {targets[0]}, so all requests bypass {front.node};"
+                f" set the link's target under `sim`, as in links: {{{role}: {front.node}}}"
             )
 
 

@@ -552,7 +552,7 @@ class Stage(RunCalls):
         self.begin()
         self._advance(within, condition)
         if not condition():
-            span = "nothing is left to do" if within is None else f"{to_seconds(within):g} s have passed"
+            span = "the actors have nothing left to do" if within is None else f"{to_seconds(within):g} s have passed"
             raise AssertionError(f"{what or 'the condition is not true'}: {span}")
 
     def settle(self, within: TimeSpan = PATIENCE_S) -> None:
@@ -773,7 +773,7 @@ class Stage(RunCalls):
         __tracebackhide__ = True
         name = None if node is None else name_of(node)
         self._unasked.allow(kind, name)
-        what = f"no failure {getattr(kind, '__name__', repr(kind))} that nobody asked for"
+        what = f"the failure {getattr(kind, '__name__', repr(kind))} did not occur outside of an ask"
         self.until(partial(self._unasked.has_allowed, kind, name), within, what)
         return self._unasked.take(kind, name).text
 

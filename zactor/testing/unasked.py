@@ -85,7 +85,7 @@ class UnaskedFailures:
         self._failures = []
         if not (failures and is_strict):
             return
-        lines = [f"{len(failures)} {plural(len(failures), 'failure')} that no asker got (zactor_strict)"]
+        lines = [f"{len(failures)} {plural(len(failures), 'failure')} not reported to any caller (zactor_strict)"]
         for each in failures[:LISTED_MAX]:
             lines += [each.text, *(f"    {line}" for line in each.traceback.splitlines())]
         lines.append("if that is intended, call expect_failure(...) or allow_failures(...) of the stage")

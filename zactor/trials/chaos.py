@@ -165,7 +165,7 @@ class LiveNemesis:
         if fault.do not in PLAYABLE:
             return "only the simulator can do that"
         if all(name.startswith("@") for name in fault.nodes):
-            return "clients live in the process of the trial"
+            return "clients have no process of their own to kill or pause"
         pids = self._run.pids()
         nodes = chosen([name for name in fault.nodes if not name.startswith("@")], self._run.nodes)
         running = [process for process in self._run.processes_of(nodes) if pids[process] is not None]

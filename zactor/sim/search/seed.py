@@ -44,12 +44,12 @@ VAIN_CHECKS_MAX = 4
 """So often a seed pays for ordinary runs that end in no report: for each rule, and for light runs as a whole."""
 
 NEEDS_LONG_RUN = (
-    "in a short run, and not in the same run with a calm start and the full length. The check may rely on those,"
-    " or this is a bug"
+    "in a short run, but not when that run was repeated at full length and with no faults at its start. Either your"
+    " check works only under those conditions, or the short run has found a bug"
 )
 NEEDS_TRAFFIC = (
-    "when the clients stopped at the healing. The protocol may need later requests to converge; if it must not,"
-    " write `settles_at_rest: true` under `sim`"
+    "in a run whose clients stopped as soon as the faults ended. This is no bug if your protocol needs further requests"
+    " to converge. If it must converge without requests, write `settles_at_rest: true` under `sim`"
 )
 
 
@@ -97,7 +97,7 @@ def search(
         while failed is None and runs.lack and runs.has_more(budget * depth):
             failed = runs.try_storm()
     except UserError as problem:  # a judge or an invariant has raised; the long run did not mind
-        warning = f"seed {plan.seed} has no further short runs, since in short run {runs.count} {problem}"
+        warning = f"seed {plan.seed} skips its remaining short runs after an error in short run {runs.count}: {problem}"
     if failed is not None:
         plan, result = failed
     elif result.has_ended and result.verdict == "idle" and runs.count_together():
