@@ -70,8 +70,8 @@ def warn_of_shared(topology: Topology, changed: Collection[Process]) -> None:
         names = known[process.name].instance_names
         if len(names) > len(process.instances):
             say(
-                f"process {process.name} keeps its old environment, since other nodes keep running in it; for the "
-                f"changed env_file: {command_name()} restart {' '.join(names)}"
+                f"process {process.name} keeps its old environment, since other nodes keep running in it; to apply "
+                f"the changed env_file, run: {command_name()} restart {' '.join(names)}"
             )
 
 
@@ -86,7 +86,8 @@ def warn_of_launcher(home: Home, lock: LockFile, topology: Topology) -> None:
     if missed := [name for name in differing if name not in named and not _OF_A_SESSION.fullmatch(name)]:
         say(
             f"nodes keep the environment with which {topology.name} was launched, so they do not get your "
-            f"{first_few(missed, NAMES_MAX)}; use env or env_file in the topology, or bring it down and up"
+            f"{first_few(missed, NAMES_MAX)}; use env or env_file in the topology, or stop the topology and start it "
+            "again"
         )
 
 

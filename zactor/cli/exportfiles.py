@@ -133,4 +133,7 @@ def advice_on_leftovers(made: Manifests, before: set[Named], now: set[Named]) ->
         has_budget = any(each.kind == "PodDisruptionBudget" for each in others)
         why = ", and a pod with two disruption budgets cannot be drained" if has_budget else ""
         names = " ".join(f"{each.kind.lower()}/{each.name}" for each in others)
-        yield f"this export no longer has some objects{why}; after the apply: {kubectl} delete {names}"
+        yield (
+            f"some Kubernetes objects of the previous export are no longer needed{why}; delete the old objects after "
+            f"the apply: {kubectl} delete {names}"
+        )

@@ -99,7 +99,7 @@ def report_troubles(
     machine_states = {peer.machine_state for peer in answered.values()}
     silent = [name for name, peer in found if is_silence(peer)]
     if not is_led and silent:
-        say(f"no leader has answered, and it is not known whether one leads: no answer came from {', '.join(silent)}")
+        say(f"no leader has answered, but a silent peer may be the leader: no answer came from {', '.join(silent)}")
     elif not is_led:
         because = "a peer whose state machine has halted cannot lead" if "halted" in machine_states else no_leader
         say(f"nobody leads: {because}")

@@ -261,7 +261,7 @@ async def _list_of_group(
 
     async def log_of(name: str) -> PeerLog | None:
         is_shown = name in (query.peers or group)
-        because = "it does not run"
+        because = "the peer is not running"
         if client is not None:
             try:
                 return await log_of_peer(client, name)
@@ -275,7 +275,7 @@ async def _list_of_group(
             say(f"the log of the peer {name} is not shown: {because}, and {problem}")
             return None
         if client is not None and is_shown:
-            say(f"{name} is read from its folder: {because}")
+            say(f"the log of {name} is read from its folder, since the request to that peer failed: {because}")
         return log
 
     found = zip(group, await asyncio.gather(*map(log_of, group)), strict=True)
@@ -298,7 +298,7 @@ async def show_logs(algorithm: LogAlgorithm, logs: Mapping[str, PeerLog], query:
             say(f"the logs differ from {algorithm.word('index')} {differs} on")
             first = min(first, differs - BEFORE)
     if first < oldest and oldest > 1:
-        say(f"a snapshot has replaced all up to {algorithm.word('index')} {oldest - 1}")
+        say(f"a snapshot has replaced all entries up to {algorithm.word('index')} {oldest - 1}")
     first = max(first, oldest)
     windows = await _windows(logs, range(first, first + query.limit))
     machine = next((log.machine for log in logs.values() if log.machine != NO_MACHINE), NO_MACHINE)

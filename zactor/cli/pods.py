@@ -18,7 +18,7 @@ from zactor.kubernetes.kubectl import KUBECTL, Kubectl, is_ready
 _TARGET = re.compile(r"(?:([a-z0-9][a-z0-9-]*)/)?([a-z0-9][a-z0-9_-]*)")
 
 ELSEWHERE = {
-    "down": "Kubernetes would start it again; stop it with: kubectl delete -f DIR",
+    "down": "Kubernetes would start the pods again; stop them with: kubectl delete -f DIR",
     "restore": (
         "the state is on the volumes of the pods, which this command cannot replace. Use `zactor kv restore`, "
         "`zactor fs restore`, or snapshots of the volumes"

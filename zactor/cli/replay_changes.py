@@ -124,7 +124,8 @@ class ChangeReport:
             has_always_raised = objection and not self._condition.has_had_result
             say(f"the expression {'raised each time' if has_always_raised else 'was never true'}, in {seen}")
             if objection:
-                say(f"{'the last error' if has_always_raised else 'an error made it false at times'}: {objection}")
+                sometimes = "the expression sometimes raised an error, which counts as false"
+                say(f"{'the last error' if has_always_raised else sometimes}: {objection}")
             return code or FAILED
         if wanted.condition is None and not wanted.message:
             say(f"{watch.reported:,} of {seen} changed {' or '.join(wanted.paths) or 'an attribute'}")

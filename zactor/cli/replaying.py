@@ -89,7 +89,10 @@ def say_start(where: Path, recording: Recording, *, is_oldest: bool) -> None:
     """Warn if inputs from before a recording's start are missing. `is_oldest`: the node has no earlier recording."""
     lacks_older = not recording.from_start or (is_oldest and recording.head[HEAD_INCARNATION] > 1)
     if lacks_older and (first_ns := first_turn_ns(where / recording.name)):
-        say(f"{recording.name} begins at {moment(first_ns)}: older inputs are not in it, and were not compared")
+        say(
+            f"{recording.name} begins at {moment(first_ns)}: older inputs are not in this recording, and were not "
+            "compared"
+        )
 
 
 def show_what_if(

@@ -124,8 +124,8 @@ class FolderRemoved(Unreachable):
 
     def __init__(self, folder: Path, lock: LockFile) -> None:
         super().__init__(
-            f"{folder} was removed or moved while {lock.name} runs (pid {lock.pid}), so what its nodes store is lost; "
-            f"stop it with: {command_name()} down -t {lock.name}"
+            f"{folder} was removed or moved while {lock.name} runs (pid {lock.pid}), so the data that its nodes store "
+            f"is lost; stop it with: {command_name()} down -t {lock.name}"
         )
 
 

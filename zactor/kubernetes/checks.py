@@ -163,8 +163,8 @@ def of_nodes(made: Manifests, nodes: list[Object]) -> Iterator[str]:
         if not fitting[pods.component]:
             cpu, memory = max(sizes, default=(0, 0))
             yield (
-                f"{pods.component} asks for {cores:g} cores and {format_size(asked.memory_bytes)}, and the largest "
-                f"computer of the cluster has {cpu:g} and {format_size(int(memory))}; lower its resources"
+                f"{pods.component} asks for {cores:g} cores and {format_size(asked.memory_bytes)}, but the largest "
+                f"computer of the cluster has {cpu:g} cores and {format_size(int(memory))}; lower its resources"
             )
     for quorum in () if made.options.together else made.quorums:
         count = max(fitting[component] for component in quorum.components)
@@ -175,13 +175,14 @@ def of_nodes(made: Manifests, nodes: list[Object]) -> Iterator[str]:
             if quorum.copies > 2 and 2 * most >= quorum.copies:
                 yield (
                     f"{quorum.components[0]}: one computer would hold {most} of the {quorum.copies} copies of a "
-                    f"shard, since the cluster has {count}: losing that computer stops the shard; add computers, or "
-                    "accept it with --together"
+                    f"shard, since the cluster has only {count} suitable {plural(count, 'computer')}. Losing that "
+                    "computer stops the shard; add computers, or accept the risk with --together"
                 )
         elif 0 < quorum.spare < (most := math.ceil(quorum.pods / count)):
             yield (
                 f"{', '.join(quorum.components)}: one computer would hold {most} of {quorum.pods} {quorum.who}, since "
-                f"the cluster has {count}: its loss {quorum.otherwise}; add computers, or accept it with --together"
+                f"the cluster has only {count} suitable {plural(count, 'computer')}. Losing that computer "
+                f"{quorum.otherwise}; add computers, or accept the risk with --together"
             )
 
 

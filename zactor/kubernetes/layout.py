@@ -201,7 +201,11 @@ def unreachable(pods: PodSet, topology: Topology) -> Iterator[Gap]:
             yield Gap(f"{place}: zactor itself uses the port {each.port} in each pod; choose another")
         elif re.fullmatch(r"localhost|::1|127\.[0-9.]+", each.host):
             forward = f"kubectl port-forward service/{pods.name} {each.port}"
-            yield Gap(f"{place}: no other pod reaches {each.host}; from outside: {forward}", is_certain=False)
+            yield Gap(
+                f"{place}: other pods cannot reach a gateway that listens on {each.host}; to reach the gateway from "
+                f"your computer, run: {forward}",
+                is_certain=False,
+            )
         elif not each.is_open:
             yield Gap(f"{place}: no pod has the address {each.host}; write 0.0.0.0:{each.port}")
 

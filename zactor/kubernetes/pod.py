@@ -204,13 +204,13 @@ class Pod:
         """Return a text that says how long the process is silent, and what Kubernetes does about that; or ""."""
         timeout_ns = self._given.topology.liveness_timeout_ns
         if self._is_hung():
-            return f"{_silent_for(timeout_ns)}, its liveness_timeout: /health fails, so Kubernetes restarts it"
+            return f"{_silent_for(timeout_ns)}, which is its liveness_timeout; /health fails, so Kubernetes restarts it"
         if not self._is_silent_for(self._patience_ns):
             return ""
         if timeout_ns:
             return f"{_silent_for(self._patience_ns)}; /health fails after {format_duration(timeout_ns)}"
         hint = "to have Kubernetes restart a process that hangs, give the topology a key such as liveness_timeout: 10m"
-        return f"{_silent_for(self._patience_ns)}, and nobody restarts it, since a handler may still compute; {hint}"
+        return f"{_silent_for(self._patience_ns)}, but is not restarted, since a handler may still be working; {hint}"
 
     def _watch_readiness(self) -> str:
         """Note since when the nodes are ready. Return why the pod is not, or "". A ready pod needs no launcher."""

@@ -123,7 +123,9 @@ class SaveJobs:
         if not (shown and hmac.compare_digest(self._token.encode(), shown.encode())):
             return HTTPStatus.FORBIDDEN, "send the token of the topology's Secret: Authorization: Bearer TOKEN\n"
         if TARGET not in os.environ:
-            return HTTPStatus.NOT_FOUND, "the launcher knows no target: export with --save-to, or delete this CronJob\n"
+            return HTTPStatus.NOT_FOUND, (
+                "no destination for backups is configured: export with --save-to, or delete this CronJob\n"
+            )
         if path not in self._saves and all(each.done() for each in self._saves.values()):
             self._saves[path] = asyncio.create_task(self._save(os.environ[TARGET]))
             if len(self._saves) > JOBS_MAX:

@@ -65,7 +65,9 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
     if plain := sorted(others & wanted.nodes.keys()):
         typer.echo(f"the files of {listing(plain)} were not opened; only starting these nodes would check them")
     if idle := sorted(others - wanted.nodes.keys()):
-        say(f"{wanted.file} has no {listing(idle)}: their state was not checked against any code")
+        say(
+            f"the saved state of {listing(idle)} was not checked against any code, since {wanted.file} has no such node"
+        )
 
 
 def _damage(folder: Path, head: SaveHead, saved: StateSurvey) -> list[str]:

@@ -62,8 +62,8 @@ def doubt_of_older_save(head: SaveHead, saved: StateSurvey, wanted: Topology | N
     if head.faults is not None or not absent:
         return ""
     return (
-        f"a backup made by zactor {head.zactor} does not tell whether it has failed; it has no state of "
-        f"{listing(absent)}, which is right only for nodes that had stored nothing"
+        f"this backup may be incomplete: it has no state of {listing(absent)}. That is normal only for nodes that had "
+        f"stored nothing. The backup was made by zactor {head.zactor}, which did not record whether a backup failed"
     )
 
 

@@ -73,7 +73,7 @@ def all_purges(
                 f"purged (permanently erased). Backups contain the list too, so {_FROM_A_SAVE}, even if that is the "
                 "backup you are restoring"
             ) from None
-        say(f"the purges since the backup in --purges are not known: {problem}")
+        say(f"data that was purged later than the --purges backup may come back: {problem}")
         lists = {}
     if not lists and of_later_save is None:
         say(
@@ -92,7 +92,7 @@ def all_purges(
         )
     if dropped := sorted(node for node, listed in lists.items() if listed and node not in restored):
         say(
-            f"the backup has no {listing(dropped)}, whose list of purges is therefore deleted; at a later restore, "
-            f"{_FROM_A_SAVE}"
+            f"this restore deletes the list of purges of {listing(dropped)}, since the backup has no such node. To "
+            f"keep purged data from coming back at a later restore, {_FROM_A_SAVE}"
         )
     return lists

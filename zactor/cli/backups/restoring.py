@@ -72,7 +72,7 @@ def restore_state(
     for note in given.notes:
         say(note)
     if idle := sorted(given.head.nodes.keys() - kinds_of(wanted).keys()):
-        say(f"{wanted.file} has no {', '.join(idle)}: their state was restored, too")
+        say(f"the state of {', '.join(idle)} was restored, too, although {wanted.file} has no such node")
     _say_next_start(head, wanted, home)
 
 

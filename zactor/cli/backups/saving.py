@@ -119,7 +119,7 @@ def _gaps_of(state: Path, topology: Topology, known: list[str], *, has_rows: boo
         missing = absent
     notes = []
     if missing:
-        because = "it is missing, or on a host that is no longer in the file"
+        because = "that state is missing, or is on a host that is no longer in the topology file"
         faults.append(f"the backup lacks the state of {listing(missing)}: {because}")
     elif spared:
         notes.append(f"the backup is complete without {listing(spared)}: the other copies are a majority")

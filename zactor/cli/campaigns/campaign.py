@@ -116,7 +116,10 @@ class Campaign:
                 return
             self._recorded += 1
             if run_recorded(self._topology, plan, path.with_suffix("")).trace != result.trace:
-                say(f"seed {result.seed} does not repeat: something in the code depends on more than the seed")
+                say(
+                    f"seed {result.seed} does not repeat: two runs with this seed differed, so something in the code "
+                    "is not deterministic"
+                )
         show_recorded(self._topology, result, path.with_suffix(""), has_last_changes=self._shows_changes)
         self._shows_changes = False
 

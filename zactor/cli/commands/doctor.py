@@ -312,9 +312,11 @@ def _clock(_folder: Path) -> Iterator[Finding]:
     source, known = clock_sources()
     said = f"{cost_ns} ns to read it" + (f", {source}" if source else "")
     if seen != sorted(seen):
-        yield Finding("clock", "wrong", f"{said}; it goes back", "choose another clock source in the kernel")
+        yield Finding(
+            "clock", "wrong", f"{said}; the clock jumps backwards", "choose another clock source in the kernel"
+        )
     elif time.gmtime().tm_year < YEAR_MIN:
-        text = f"{said}; it says that it is {time.strftime('%Y-%m-%d')}"
+        text = f"{said}; the date is wrong: {time.strftime('%Y-%m-%d')}"
         yield Finding("clock", "wrong", text, "set the date, for instance with: timedatectl set-ntp true")
     elif cost_ns > CLOCK_NS_MAX:
         mend = f"choose a faster clock source of {known}" if known else "let the virtual machine have its host's clock"

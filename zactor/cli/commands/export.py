@@ -64,7 +64,8 @@ from zactor.version import VERSION
 app = typer.Typer(no_args_is_help=True)
 
 NOT_ASKED = (
-    "--offline: did not look at the cluster, so it is unknown whether a pod of a quorum is down or the manifests fit"
+    "--offline: did not look at the cluster, so two checks were skipped: that the cluster can run the manifests, and "
+    "that all pods of each quorum are ready"
 )
 
 FolderOption = Annotated[Path | None, typer.Option("-o", metavar="DIR", help="Write files into this folder.")]
@@ -394,7 +395,9 @@ def systemd(
         if saves is not None and saves.variables:
             warnings.append(f"{output / saves.environment} has {', '.join(saves.variables)} for the backups")
     if secret:
-        warnings.append(f"{shown(place)} has {', '.join(service.variables)} for the unit; it must stay there")
+        warnings.append(
+            f"{shown(place)} has {', '.join(service.variables)} for the unit; do not move or delete that file"
+        )
     elif output is not None:
         place.unlink(missing_ok=True)
     for line in (*warnings, *service.warnings()):

@@ -73,7 +73,7 @@ def list_(
                     elif len(rows) < shown_max:
                         rows.append(each)
             except Failure as problem:
-                say(f"the list lacks work of {spec.name}: {problem}")
+                say(f"cannot list all the waiting work of {spec.name}: {problem}")
                 code = FAILED
         if not as_json:
             _print(rows, counts)

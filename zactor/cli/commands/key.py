@@ -206,7 +206,7 @@ def revoke(name: NameArgument, flags: TopologyFlags = ONLY) -> None:
     place.change(RevokeRequest(name))
     typer.echo(f"{name}: revoked")
     for host, because in (place.book.away if place.book is not None else {}).items():
-        say(f"host {host} does not answer ({because}): {name} stays valid there until it does")
+        say(f"host {host} does not answer ({because}): {name} stays valid there until the host answers again")
 
 
 @app.command()

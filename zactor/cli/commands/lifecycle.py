@@ -333,8 +333,8 @@ def warn_of_new_classes(topology: Topology) -> None:
         say(f"the classes of {file.name} no longer form a valid topology: {problem}")
         return
     if missing:
-        hint = f"for that, call `{command_name()} up --code {file.name}` with the flags that you gave before"
-        say(f"{file.name} also has {listing(missing)}, and a restart starts no new node; {hint}")
+        hint = f"to start new nodes, call `{command_name()} up --code {file.name}` with the flags that you gave before"
+        say(f"{file.name} now also defines {listing(missing)}, but a restart starts no new node; {hint}")
 
 
 def reloaded_among(topology: Topology, names: Collection[str], survey: CodeSurvey) -> list[str]:

@@ -118,7 +118,7 @@ def _write_topology(source: Path, name: str, http_port: int | None) -> None:
     write_file(path, [text.encode()], mode=0o666)
     typer.echo(path)
     for link in open_links:
-        say(f"{path}: {link}; choose there")
+        say(f"{path}: {link}; edit that file to choose the link's target")
     typer.echo(f"try:\n  {command_name()} up {shlex.quote(str(path))}")
 
 

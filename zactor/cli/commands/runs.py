@@ -184,7 +184,10 @@ def home_and_run(
     home = home_of_run(topology, folder)
     found = home.run_folder(_one_of(home, run))
     if (found / REMOVED).exists():
-        say(f"{found.name} was removed while it ran: it has only later logs, and recordings of processes started later")
+        say(
+            f"the folder of the run {found.name} was removed while the topology was running. Only later logs remain, "
+            "and the recordings of processes that started later"
+        )
     fetch_hosts(home, found, only_logs=only_logs)
     return home, found
 
@@ -207,7 +210,7 @@ def fetch_hosts(home: Home, run: Path, *, only_logs: bool) -> None:
         from zactor.launchers.remote.fetch import fetch
 
         for host, because in fetch(topology, home.folder.parent, run, only_logs=only_logs).items():
-            say(f"host {host} is missing: {because}")
+            say(f"logs or recordings from host {host} may be missing: {because}")
 
 
 def recordings_of(run: Path) -> list[Path]:

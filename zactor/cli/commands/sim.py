@@ -215,7 +215,10 @@ def _prepare(topology: Topology) -> None:
     environment, differing = shared(process.environment for process in topology.processes)
     os.environ.update(environment)
     if differing:
-        say(f"a simulation has one environment, so handlers do not get the different values of {', '.join(differing)}")
+        say(
+            "all nodes of a simulation share the same environment variables, so handlers do not get their node's own "
+            f"value of {', '.join(differing)}"
+        )
     with quietly():
         runner.check(topology)
     for warning in runner.trial_warnings(topology):

@@ -406,7 +406,7 @@ def _end_on_hosts(topology: Topology, home: Home, lock: LockFile, delete_state: 
         forget(home)
     typer.echo(f"{home.name}: stopped{', and its state removed' if delete_state else ''}")
     were_killed = _say_cut_short(home, lock)
-    _say_away(away, "; do this again when it is back")
+    _say_away(away, "; repeat this command when the host is back")
     if were_killed:
         raise typer.Exit(FAILED)
 

@@ -175,7 +175,10 @@ class Deploy:
                     self._check_answers(process, state)
                     because = f"{age} code"
                 if state == "away" and because and old.host == process.host:
-                    say(f"the host of {process.name} does not answer, so its code stays; call this again later")
+                    say(
+                        f"the host of {process.name} does not answer, so that process keeps its old code; repeat this "
+                        "command later"
+                    )
                     marked[process.name] = replace(process, code=old.code)
                 else:
                     marked[process.name] = replace(process, reload=Reload(token, because)) if because else process

@@ -125,7 +125,8 @@ class PlannedChange:
             except UserError as problem:
                 if "import" in self.part.refuses:
                     raise Refused(f"nothing was changed: {problem}") from None
-                say(f"the messages of the code were not checked: {problem}")  # a host may have what is missing here
+                # A host may have what is missing here.
+                say(f"the message classes of the new code were not checked: {problem}")
 
     def _removed_modules(self) -> list[str]:
         """Return a line for each import of a module that is gone."""

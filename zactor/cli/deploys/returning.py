@@ -105,7 +105,7 @@ def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None
             say(f"{what}; secrets and the values of env_files are not kept, so this rollback cannot put them back")
         if release.discarded:
             what = f"release {release.number} has discarded the state of {', '.join(release.discarded)}"
-            say(f"{what}; only a backup has it")
+            say(f"{what}; a rollback cannot bring that state back, only a backup can")
 
 
 def as_stored(
