@@ -517,7 +517,7 @@ def check_method_names(kind: type, yielding: Collection[str]) -> None:
     for name, member in names.items():
         holder = next((base for base in ours if name in vars(base) or name in written_annotations(base)), None)
         if holder is not None and name not in yielding:
-            taken = f"{holder.__name__}.{name} is zactor's own"
+            taken = f"zactor already uses that name for {holder.__name__}.{name}"
         elif any(name in written_annotations(base) for base in own):
             taken = "a setting or a link has that name"
         elif name in assigned:

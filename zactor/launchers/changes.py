@@ -133,7 +133,7 @@ def listing(names: Collection[str]) -> str:
 def check_hosts(running: Topology, wanted: Topology) -> None:
     """Raise `UserError` if a running topology would get its first hosts, or lose all its hosts."""
     if bool(running.hosts) != bool(wanted.hosts):
-        hint = "bring it down first; the next `up` moves the state of its nodes"
+        hint = "to change that, first run `zactor down`. The next `up` then moves the state of the nodes"
         raise UserError(f"{running.name} runs {'on' if running.hosts else 'without'} hosts; {hint}")
 
 

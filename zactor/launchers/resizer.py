@@ -131,7 +131,7 @@ class Resizer:
                     f"or accept a pause in service by running `{command} stop {name}` and then `{command} start "
                     f"{name}` (or `{command} up`)"
                 )
-                because = f"it runs as before: {verdict.text.removeprefix(f'{name}: ')}, {hint}"
+                because = f"it was not restarted: {verdict.text.removeprefix(f'{name}: ')}, {hint}"
                 return RequestOutcome(failed={name: because}, late=verdict.word == "wait")
         return RequestOutcome()
 
@@ -213,7 +213,7 @@ class Resizer:
         if wait.error is None:
             return answer if isinstance(answer, ResizeVerdict) else ResizeVerdict("no", f"it answers {answer!r}")
         if isinstance(wait.error, Unhandled):
-            hint = f"if its code is older than its file, call: {command_name()} restart {name}"
+            hint = f"if the node still runs old code, run: {command_name()} restart {name}"
             return ResizeVerdict("no", f"it has no handler for {type(message).__name__}; {hint}")
         return ResizeVerdict("no" if isinstance(wait.error, Refused) else "pass", str(wait.error))
 

@@ -103,5 +103,5 @@ def to_empty(names: Iterable[str], running: Topology, wanted: Topology) -> list[
 def not_restarted(turns: Mapping[str, list[str]], outcome: RequestOutcome) -> RequestOutcome:
     """Return the outcome with a failure added for each node that a failed rolling restart has not reached."""
     waiting = (name for names in turns.values() for name in names if name not in outcome.failed)
-    because = f"it runs as before, since the restart of {next(iter(outcome.failed))} has failed"
+    because = f"it was not restarted, since the restart of {next(iter(outcome.failed))} has failed"
     return replace(outcome, failed=outcome.failed | dict.fromkeys(waiting, because))

@@ -211,7 +211,7 @@ class Run(Processes):
                     await self._until(lambda: all(member.handle is not killed[member] for member in killed))
             except TimeoutError:
                 outcome.late = True
-                away = "its host does not answer, and kills it when it is back"
+                away = "its host does not answer; the node will be killed when the host is back"
                 for name in words:
                     outcome.failed[name] = (
                         away if self._is_away(homes[name]) else "it was killed, and has not ended yet"

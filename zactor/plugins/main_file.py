@@ -155,7 +155,7 @@ def warning_of_arguments() -> str:
     lines = [each.lineno for each in _names_at_import(tree) if _text_of(each) in _READ_ARGUMENTS]
     if not lines:
         return ""
-    fix = 'read them under `if __name__ == "__main__":`, and pass them on by launch(..., overrides=[...])'
+    fix = 'read the arguments under `if __name__ == "__main__":`, and pass them on by launch(..., overrides=[...])'
     return f"{file}:{min(lines)}: each process runs this line again, and does not have the script's arguments; {fix}"
 
 

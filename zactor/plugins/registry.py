@@ -579,7 +579,10 @@ def _find_or_import(path: Path, names: tuple[str, ...], root: Path, project: Pat
         other = f"there is already a module {top!r} ({holders[names[0]]})"
         if not free:
             raise UserError(f"{path}: cannot import this file, because {other}; rename the file")
-        what += f" by itself, and {other}: rename the folder {top!r}, or fix this error"
+        what += (
+            f" as part of its package, because {other}; rename the folder {top!r}. Importing the file by "
+            "itself also failed"
+        )
     return _guarded(what, root, lambda: _execute(free, path))
 
 

@@ -40,7 +40,7 @@ def require_linux(feature: str = "this", instead: str = "use a container") -> No
 
 def require_hosts() -> None:
     """Raise `UserError` unless this is Linux, which a topology with `hosts` needs."""
-    require_linux("a topology with `hosts`", "leave them out, or use `up --inline` or `sim`")
+    require_linux("a topology with `hosts`", "remove `hosts`, or use `up --inline` or `sim`")
 
 
 def needs_linux(feature: str, instead: str) -> str:

@@ -151,7 +151,8 @@ class Composer:
         if os.path.isfile(beside) and not there.samefile(beside):
             self._report.add_notice(
                 setup.at,
-                f"setup means the {setup.value} in the main topology's folder; for the one beside this included file, "
+                f"`setup: {setup.value}` refers to the file in the main topology's folder; to use the file "
+                "beside this included file, "
                 f"write {moved}",
             )
         return tree
@@ -236,7 +237,7 @@ class Composer:
 
         filled = _REFERENCE.sub(fill, text)
         if len(filled) > TEXT_LENGTH_MAX:
-            self._report.add(tree.at, path, f"more than {TEXT_LENGTH_MAX} characters with its variables")
+            self._report.add(tree.at, path, f"more than {TEXT_LENGTH_MAX} characters after the variables are filled in")
             return tree
         return msgspec.structs.replace(tree, value=filled)
 

@@ -224,8 +224,11 @@ def check_alone(
         for name in (each for each in names if len(names) > 1 and nodes[each].env != Env()):
             path = ("nodes", name, "env" if nodes[name].env.values else "env_file")
             other = next(each for each in names if each != name)
-            text = f"a process has one environment, and {name} shares process {word(process.name)} with {other}"
-            fix = f"; write it under processes.{process.name}, or take {name} out of that process"
+            text = (
+                f"{name} cannot have its own environment variables, because it shares process "
+                f"{word(process.name)} with {other}"
+            )
+            fix = f"; set the variables under processes.{process.name}, or take {name} out of that process"
             report.add(tree.place(*path, of_key=True), join(*path), text, fix)
 
 

@@ -236,7 +236,8 @@ def check_hosts(
         needed = PORTS_EACH * counts[name]
         if needed > available:
             text = (
-                f"{counts[name]} processes run here, with {PORTS_EACH} ports each: expected {needed}, found {available}"
+                f"{counts[name]} processes on this host need {needed} ports ({PORTS_EACH} each), but the range "
+                f"has only {available}"
             )
             report.add(tree.place("hosts", name, "ports"), join("hosts", name, "ports"), text)
 

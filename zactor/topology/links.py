@@ -137,7 +137,7 @@ class Links:
             # `Opaque` messages are checked at the node from which they come.
             sent = tuple(message for message in link.messages if message is not Opaque)
             for end, unhandled in self._unhandled(name, sent, {name}):
-                passed = "" if end == name else f"{name} passes on to {end}, and "
+                passed = "" if end == name else f"{name} forwards messages to {end}, but "
                 listed = ", ".join(message.__name__ for message in unhandled)
                 text = f"{passed}{self._nodes[end].kind} does not handle {listed}, which this link sends"
                 handled = ", ".join(describe(self._kinds[end]).messages) or "nothing"
@@ -165,13 +165,16 @@ class Links:
             return None
         what = "is keyed" if other.keyed else "has copies"
         if target != other.name:
-            return f"{other.name} {what}, so a link leads to the whole node", f"; write {other.name!r}"
+            return (
+                f"{other.name} {what}, so a link must name the whole node, not one of its processes",
+                f"; write {other.name!r}",
+            )
         if link.name in passes_on(kind) and not link.keyed:
             text = f"{other.name} {what}, so {node.kind} cannot pass messages on to it"
-            return text, f"; send them to {other.name}{':KEY' if other.keyed else ''}, which finds its process itself"
+            return text, f"; send them to {other.name}{':KEY' if other.keyed else ''} directly"
         if other.keyed and not link.keyed and link.name not in getattr(kind, "addresses_entities", ()):
             hint = f"; write `{link.name}: Keyed[{sends}]` in {kind.__name__}, and send to `self.{link.name}[key]`"
-            return f"{other.name} is keyed, and this link has no key", hint
+            return f"{other.name} is keyed, but this link is not declared as Keyed", hint
         return None
 
     def _unhandled(self, name: str, messages: Messages, seen: set[str]) -> Iterator[tuple[str, Messages]]:

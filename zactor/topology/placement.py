@@ -92,7 +92,7 @@ def check_groups(
         if group.name in names and homes.get(group.name) != group.name:
             at = tree.place("processes", group.name, of_key=True)
             home = f"process {word(homes[group.name])}" if group.name in homes else "a process of its own"
-            text = f"the actor of this name is in {home}; give this process another name"
+            text = f"this process has the same name as an actor that runs in {home}; give this process another name"
             report.add(at, join("processes", group.name), text)
     return homes
 
@@ -103,8 +103,10 @@ def check_count(
     """Report a topology with more than `PROCESS_COUNT_MAX` processes."""
     count = len(groups) + len(_all(nodes) - homes.keys())
     if count > PROCESS_COUNT_MAX:
-        text = f"{count} processes are more than {PROCESS_COUNT_MAX}"
-        report.add(tree.place("nodes", of_key=True), "nodes", text, "; put some together under processes")
+        text = f"the topology has {count} processes, but the limit is {PROCESS_COUNT_MAX}"
+        report.add(
+            tree.place("nodes", of_key=True), "nodes", text, "; let some nodes share a process, under `processes`"
+        )
 
 
 def with_clocks(

@@ -135,7 +135,7 @@ class PythonTopology:
             node = snake_case(kind.__name__)
             other = nodes.setdefault(node, kind)
             if other is not kind:
-                text = f"{other.__name__} and {kind.__name__} would both be this node"
+                text = f"{other.__name__} and {kind.__name__} would get the same node name"
                 raise TopologyError((self._at(kind, "", join("nodes", node), text, "; rename one of them"),))
         return nodes
 

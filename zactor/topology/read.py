@@ -303,7 +303,7 @@ def _note_rival_clocks(processes: Sequence[Process], tree: SourceTree, report: D
         rivals = [each for each in process.instances if each.kind in CLOCK_KINDS and each.settings.get("steers")]
         if len(rivals) > 1:
             names = " and ".join(each.name for each in rivals)
-            text = f"{names} steer the one clock of process {process.name}, so it jumps between their times"
+            text = f"{names} steer the same clock in process {process.name}, so that clock jumps between their times"
             report.add_notice(tree.place(rivals[0].node, "settings", "steers"), f"{text}; let only one of them steer")
 
 

@@ -43,7 +43,9 @@ def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagno
                 else:
                     report.add_notice(tree.place(node, "kind"), text)
             if found := clashes.borrowed(file, folders, others):
-                report.add(*place, f"{found}; import it by its folder, or move it beside the topology")
+                report.add(
+                    *place, f"{found}; add the folder's name to the import, or move the module beside the topology file"
+                )
     _warn_of_hidden(first, files, tree, report)
 
 
@@ -79,7 +81,10 @@ def check_here(instance: Instance) -> None:
     files = files_of(instance)
     for file in files:
         if clash := clashes.clash(file, clashes.folders_of(files, added)):
-            text = f"{instance.name}: {clash.text}, since they run in one Python here; {_FIX}"
+            text = (
+                f"{instance.name}: {clash.text}, since both modules have the same name and would be loaded "
+                f"into one Python process; {_FIX}"
+            )
             if clash.is_harmful:
                 raise UserError(text)
             warn_user(text)

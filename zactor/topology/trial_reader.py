@@ -201,7 +201,7 @@ class TrialReader:
             self._report.add(tree.at, "nemesis", f"expected a list of faults, found {word(tree.value)}")
             return ()
         if len(tree.value) > FAULTS_MAX:
-            self._report.add(tree.at, "nemesis", f"{len(tree.value)} faults are more than {FAULTS_MAX}")
+            self._report.add(tree.at, "nemesis", f"expected at most {FAULTS_MAX} faults, found {len(tree.value)}")
             return ()
         found = [self._fault(entry, join("nemesis", index)) for index, entry in enumerate(tree.value)]
         return tuple(sorted((fault for fault in found if fault is not None), key=lambda fault: fault.at_ns))

@@ -73,7 +73,8 @@ def present_code(topology: Topology) -> PresentCode:
                 found = _ProjectFiles(topology).present()
         except UserError as problem:
             return PresentCode(
-                warning=f"no code is kept, so a process that restarts loads whatever is on the disk: {problem}"
+                warning=f"cannot save a copy of your code, so a process that restarts loads whatever is on the disk. "
+                f"Cause: {problem}"
             )
         if not began_ns - QUIET_NS < found.changed_ns <= time.time_ns():  # a network drive may have another clock
             break
@@ -189,7 +190,7 @@ class _ProjectFiles(Shipment):
     def _too_large(self, path: Path) -> str:
         most = f"{sources.FILES_MAX:,} Python files or {format_size(sources.BYTES_MAX)}"
         hint = "give the topology and its code a folder of their own"
-        return f"{self.folder} has more than {most}, with {os.path.relpath(path, self.folder)}; {hint}"
+        return f"{self.folder} has more than {most}, including {os.path.relpath(path, self.folder)}; {hint}"
 
     def _changed_ns(self) -> int:
         latest_ns = 0

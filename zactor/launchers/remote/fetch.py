@@ -135,10 +135,7 @@ def _keep(path: Path, part: FilePart, block: bytes) -> None:
     A local file that is longer than the host's is begun again.
     """
     if path.suffix not in SUFFIXES or len(block) != part.length:
-        raise ValueError(
-            f"cannot fetch the run's files: another computer sent invalid data for {part.name!r} (an unexpected file "
-            "type, or the wrong number of bytes)"
-        )
+        raise ValueError(f"the file {part.name!r} arrived incomplete, or is not a type of file that a run writes")
     if path.exists() and path.stat().st_size > part.size:
         path.unlink()  # a new file: readers of the old file must not find other content there
     with os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600), "r+b") as file:

@@ -254,9 +254,12 @@ class AgentState:
 
     def _refusal(self, greet: AgentHello) -> str:
         if greet.protocol != PROTOCOL:
-            return f"this agent speaks protocol {PROTOCOL}, and its launcher {greet.protocol}: use one zactor for both"
+            return (
+                f"this agent speaks protocol {PROTOCOL}, but the launcher speaks protocol {greet.protocol}; "
+                "install the same version of zactor on both computers"
+            )
         if greet.topology != self._name or (greet.cluster and self.cluster and greet.cluster != self.cluster):
-            return f"its folder is that of another topology {self._name!r}: name another folder for this host"
+            return f"the host's folder belongs to another topology {self._name!r}: name another folder for this host"
         if greet.take and (greet.take, greet.launcher) < (self.take, self._launcher):
             return self.taken_over()
         return ""

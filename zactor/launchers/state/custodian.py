@@ -120,12 +120,14 @@ class StateCustodian:
             plan.notes += _former_names(self._home, wanted)
         if guests:
             plan.notes.append(
-                f"{listing(guests)}: not in the file; started once more, until {listing(asked)} has finished the "
-                "removal"
+                f"{listing(guests)}: no longer in the topology file, but started once more, until "
+                f"{listing(asked)} has finished the removal"
             )
         founders = self._founders(first, away) if away else []
         for group in founders:
-            plan.notes.append(f"{listing(list(group))}: their group is new; they form it if they are a majority")
+            plan.notes.append(
+                f"{listing(list(group))}: these nodes will form a new group if they are a majority of its members"
+            )
         return Launch(first, {node: resize for node, resize in found.items() if any(resize)}, plan, founders)
 
     def _founders(self, first: Topology, away: Mapping[str, str]) -> list[dict[str, Record]]:

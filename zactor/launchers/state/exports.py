@@ -54,7 +54,7 @@ def check_export(
         f"{topology.name} was not exported for {target} from {home.folder}, so there is no export to compare with",
         (
             f"{listing(memory.records)}: the state of the last `up` stays where it is, and the pods start without it; "
-            f"`{command_name()} save` and `restore` bring it there"
+            f"`{command_name()} save` and `restore` copy that state to the pods"
         ),
     ]
 
@@ -97,7 +97,10 @@ def _compare(
     problems: dict[str, str] = {}
     for name, record in records.items():
         if name in there and (process := there[name].process.name) != record.folder:
-            problems[name] = f"{name} would leave its volume: its process {record.folder} becomes {process}"
+            problems[name] = (
+                f"{name} would leave its volume behind, because it moves from process {record.folder} to "
+                f"process {process}"
+            )
     for former, name in predecessors(topology):
         if former in records and former not in there and records[former].is_active:
             problems[former] = f"{name} would start without the state of {former}, which stays in its volume"
@@ -105,17 +108,27 @@ def _compare(
         node = topology.nodes.get(node_name(name))
         if node is not None and record.is_active and record.kind != UNKNOWN:
             is_import = state_kind(node) == COPIES and not stored_shards(record.kind)
-            moved = f"{name} would start without its state; `{command_name()} save` and `restore` bring it into copies"
+            moved = (
+                f"{name} would start without its state; `{command_name()} save` and `restore` convert the "
+                "state for a node with `copies`"
+            )
             because = moved if is_import else misfit(node.name, record.kind, node)
             if because:
                 problems[name] = because
-    doubts = [f"{text}, if it has files" for name, text in problems.items() if records[name].kind == UNKNOWN]
+    doubts = [
+        f"{text} (this matters only if the node stores files)"
+        for name, text in problems.items()
+        if records[name].kind == UNKNOWN
+    ]
     problems = {name: text for name, text in problems.items() if records[name].kind != UNKNOWN}
     for asked, resize in resizes(last.last or topology, topology).items():
         for name in () if topology.nodes[asked].only_drains else set(resize.going) - given_up:
-            how = "remove or drain it by the commands of its kind first"
+            how = "first remove or drain that replica with the commands of its kind"
             if topology.nodes[asked].sharding:
-                how = f"call `{command_name()} state drain {name}` in the cluster, and export where kubectl reaches it"
+                how = (
+                    f"call `{command_name()} state drain {name}` in the cluster, then export on a computer where "
+                    "kubectl can reach the cluster"
+                )
             problems[name] = f"{name} would be removed without the agreement of {asked}; {how}"
     if problems:
         flags = "".join(f" --discard-state {name}" for name in sorted(problems))

@@ -123,7 +123,7 @@ class _Planner:
                 self._plan_rename(old, new)
         for name, record in self._records.items():
             if record.becomes and record.becomes != (self._plan.renames | self._plan.imports).get(self._old(name)):
-                hint = f"call up with the file that has {record.becomes}"
+                hint = f"to finish the rename, run `up` with the topology file that has {record.becomes}"
                 self._problems.append(f"the state of {name} was being renamed to {record.becomes}; {hint}")
         self._check_renamed_durable()
         for name in self._to_check():
@@ -224,7 +224,7 @@ class _Planner:
         places = {record.place.key: record.place for record in self._records.values() if record.is_durable}
         for place in places.values() if renamed else ():
             if isinstance(because := self._look(place), str):
-                needs = f"it is needed to rename the state of {self._former[renamed[0]]}"
+                needs = f"that host is needed to rename the state of {self._former[renamed[0]]}"
                 self._problems.append(f"{because}; {needs}, since its durable nodes may have stored the old name")
 
     # --- places
@@ -250,7 +250,7 @@ class _Planner:
         elif isinstance(source, StateSurvey):
             self._check(name, record, source)
         elif name in self._former:
-            self._problems.append(f"{source}; it has the state of {self._former[name]}, which {name} takes over")
+            self._problems.append(f"{source}; that host has the state of {self._former[name]}, which {name} takes over")
 
     def _plan_kind(self, name: str, record: Record) -> None:
         instance = self._placed[name].instance
@@ -431,10 +431,10 @@ def _misfit(name: str, record: Record, node: NodeSpec, wanted: Topology) -> str:
     if stem != node.name and (node.sharding or stored_shards(stored)):
         return (
             f"{stem} cannot become {node.name}: a node with keys or copies cannot be renamed, since stored messages "
-            "have its name; keep that name"
+            f"contain the old name; keep the name {stem}"
         )
     if stem != node.name and record.is_durable and (other := _sharded_partner(node, wanted)):
-        return f"{stem} cannot become {node.name}: the shards of {other} have stored its name; keep that name"
+        return f"{stem} cannot become {node.name}: the shards of {other} have stored the old name; keep the name {stem}"
     if not is_import(stored, node):
         return misfit(stem, stored, node)
     if name != stem:
