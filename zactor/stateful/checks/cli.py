@@ -142,5 +142,5 @@ def _report(progress: UpgradeProgress, *, as_json: bool) -> None:
         say(f"{one_line(address)}: {because}")
     if progress.failed:
         rest = "" if progress.is_done else ", and the rest was not tried"
-        hint = "keep the old names; correct the code or erase these, and call the command again"
+        hint = "keep the old names in your code; fix the code or erase the failing entities, and repeat the command"
         say(f"{progress.failed:,} could not be rewritten{rest}: {hint}")

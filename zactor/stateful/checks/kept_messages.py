@@ -157,7 +157,10 @@ async def wait_for(
         senders = {sender: senders[sender] for sender, _ in counts}  # ask only those that still keep any
         await asyncio.sleep(PAUSE_S)
     return {
-        receiver: f"it runs as before, since {sender} still keeps {count:,} messages for it that it would not take"
+        receiver: (
+            f"it runs as before, since {sender} still keeps {count:,} messages that the new code of {receiver} "
+            "cannot handle"
+        )
         for (sender, receiver), count in counts.items()
     }
 

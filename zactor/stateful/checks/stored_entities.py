@@ -139,7 +139,7 @@ class EntityTrial:
         address = one_line(f"{node}:{key}")
         least = "at least " if self._passed_over else ""
         share = f"{least}{self._failed:,} of its {max(stored, self._failed):,} entities"
-        text = f"the code of {node} cannot take the state of {address} ({share} fail): {because}"
+        text = f"the code of {node} cannot load the stored state of {address} ({share} fail): {because}"
         if dropped_fields.is_counting():  # the operator of a return has to learn of all that stands in the way
             for other_key, why in others:
                 text += f"\n  {one_line(f'{node}:{other_key}')}: {'the same' if why == because else why}"

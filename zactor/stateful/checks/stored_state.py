@@ -91,9 +91,9 @@ def objection(instance: Instance, copies: dict[str, bytes]) -> str:
         return ""
     key, because = next(iter(refusals.items()))
     if not key:
-        return f"the code of {name} cannot take its state: {because}{hint_for_timers(name, because)}"
-    share = f"{len(refusals):,} of the {len(copies):,} entities that were tried fail"
-    return f"the code of {name} cannot take the state of {one_line(f'{name}:{key}')} ({share}): {because}"
+        return f"the code of {name} cannot load the node's stored state: {because}{hint_for_timers(name, because)}"
+    share = f"{len(refusals):,} of the {len(copies):,} checked entities fail"
+    return f"the code of {name} cannot load the stored state of {one_line(f'{name}:{key}')} ({share}): {because}"
 
 
 def warnings_of(instance: Instance, copies: Mapping[str, bytes]) -> list[str]:
@@ -178,7 +178,10 @@ def hint_for_timers(node: str, because: str) -> str:
     if found is None:
         return ""
     command = f"{command_name()} state timers {node}"
-    return f"\nlist such timers with `{command}`, and remove them with `{command} --remove {found[1]}`"
+    return (
+        f"\nlist the stored timers with `{command}`, and remove those that send the message {found[1]} with "
+        f"`{command} --remove {found[1]}`"
+    )
 
 
 # --- stored values that new code would open, and then never read
@@ -190,7 +193,7 @@ def hint_for_timers(node: str, because: str) -> str:
 #   starts. But a workflow reads no attribute of an actor, and an actor continues no run.
 #
 # Neither is refused: earlier deploys may have left the state so, and unchanged code has to start.
-_ADVICE = "To keep them, put the old class back, and give the new one a node with another name"
+_ADVICE = "To keep them, put the old class back, and run the new class in a node with a different name"
 
 
 def warning_of_rename(kind: type[Actor], entries: Entries) -> str:
@@ -237,9 +240,13 @@ def warning_of_orphan(kind: type[Actor], entries: Entries) -> str:
     is_workflow = issubclass(kind, Workflow)
     if is_workflow and stored and HEADER not in stored:
         return (
-            f"a keyed actor stored it, and {kind.__name__} is a Workflow: such entities can no longer be reached. "
+            f"a keyed actor stored this entity, but {kind.__name__} is a Workflow: such entities can no longer"
+            " be reached. "
             f"{_ADVICE}"
         )
     if not is_workflow and is_run(attributes):
-        return f"it is a run, and {kind.__name__} is not a Workflow: such runs can no longer be reached. {_ADVICE}"
+        return (
+            f"this entity is a workflow run, but {kind.__name__} is not a Workflow: such runs can no longer be "
+            f"reached. {_ADVICE}"
+        )
     return ""

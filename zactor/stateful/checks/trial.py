@@ -202,13 +202,15 @@ class StateTrial:
             return ""
         if all(map(self._is_down, client.names(node))):
             if not folders_of(self._home, self._topology, node):
-                self.untried.append(f"no process of {node} runs, so its code was not tried on its state")
+                self.untried.append(f"no process of {node} runs, so its code was not checked against its stored state")
             return self._try_folders(instance)
         try:
             with within(environment_of(self._topology, instance)):
                 return await self._try_entities(instance)
         except Failure as problem:
-            self.untried.append(f"{node} did not export its state, so its code was not tried: {problem}")
+            self.untried.append(
+                f"{node} did not export its state, so its code was not checked against that state: {problem}"
+            )
             return ""
 
     async def _warn_of_actors(self, instance: Instance) -> None:
@@ -256,7 +258,9 @@ class StateTrial:
             if copies := copies_with_steps(self._home, self._topology, [name]):
                 return objection_to_copy(self._topology, instance, copies[name], self.notes)
             if name not in book.stopped:
-                self.untried.append(f"{name} is {self._idle[name]}, so its code was not tried on its state")
+                self.untried.append(
+                    f"{name} is {self._idle[name]}, so its code was not checked against its stored state"
+                )
             return ""
         try:
             content = await copy_of(self._client, name, self._timeout_s)
@@ -264,7 +268,9 @@ class StateTrial:
                 ask = partial(self._client.ask, timeout_s=self._timeout_s)
                 objection = "" if self._is_old(name) else await kept_messages.objection(ask, name, has_shards=False)
         except (Failure, UserError) as problem:
-            self.untried.append(f"{name} did not export its state, so its code was not tried: {problem}")
+            self.untried.append(
+                f"{name} did not export its state, so its code was not checked against that state: {problem}"
+            )
             # The other nodes of that process count as down from now on, so they do not each cost a timeout.
             self._idle |= {row["node"]: "silent" for row in self._rows if row["process"] == book.nodes[name]}
             return ""
@@ -358,7 +364,9 @@ def _in_folders(home: Home, topology: Topology, instance: Instance, verdict: Ret
         yield runs.objection
     if _is_remote(topology, instance):
         if not topology.nodes[instance.node].is_workflow:
-            verdict.warnings.append(f"{instance.node} does not run, so its state on the hosts was not tried")
+            verdict.warnings.append(
+                f"{instance.node} does not run, so the code was not checked against its state on the hosts"
+            )
     elif instance.sharding:
         yield objection_in_folders(home, topology, instance, verdict.warnings)
     else:
@@ -367,7 +375,10 @@ def _in_folders(home: Home, topology: Topology, instance: Instance, verdict: Ret
                 with within(environment_of(topology, instance)):
                     yield objection_to_journal(home.state, instance.name, topology, instance, verdict.warnings)
         except (Corrupt, OSError) as problem:  # the launcher checks the folders next, and names the choices
-            verdict.warnings.append(f"the state of {instance.name} cannot be read, so it was not tried: {problem}")
+            verdict.warnings.append(
+                f"the state of {instance.name} cannot be read, so the code was not checked against that state:"
+                f" {problem}"
+            )
 
 
 def _counted(place: str, count: int) -> str:

@@ -501,7 +501,10 @@ async def _remove(
             whole = node_of(node)
             raise Refused(f"{whole} runs an older zactor; restart it first: {command_name()} restart {whole}") from None
     if declared := sum(timer.sort >= DECLARED for _, timer in meant):
-        say(f"{declared:,} stay, since `on_start` declares them; they end when you remove that `every`")
+        say(
+            f"cannot remove {declared:,} of the timers, because `on_start` declares them; to end those timers,"
+            " remove their `self.every` call from `on_start`"
+        )
     if as_json:
         print_json({"node": node, "message": message, "removed": count})
     else:

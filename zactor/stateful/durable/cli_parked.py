@@ -79,7 +79,7 @@ async def retry_all(client: TopologyClient, address: str, timeout_s: float) -> N
         try:
             parked += await parked_at(client, name, timeout_s)
         except Failure as problem:
-            troubles.append(f"messages that {name} has parked may be left, since it does not answer: {problem}")
+            troubles.append(f"{name} does not answer, so any messages that it has parked were not retried: {problem}")
     meant = [each for each in parked if _is_within(each.target, address) or _is_within(parker_of(each.id), address)]
     refusals = []
     for each in meant:

@@ -93,7 +93,7 @@ def _stays(where: Path, address: str) -> tuple[list[EntityStay], int]:
         for text in damage_lines(recording):
             say(text)
     if not stays:
-        hint = "it got no message, or the recording was overwritten since; `record: full` keeps everything"
+        hint = "the entity got no message, or its recording was overwritten; `record: full` keeps everything"
         raise UserError(f"{where.name} has no recording of {address}: {hint}")
     return sorted(stays, key=lambda stay: stay.stamp), code
 

@@ -268,7 +268,7 @@ class _NodeErasure:
         except (Unhandled, Forbidden):
             self.remaining.append(f"{instance} {_OLDER}")
         except (ActorStopped, AskTimeout, ConnectionLost):
-            self.remaining.append(f"{instance} is away, and purges when it returns")
+            self.remaining.append(f"{instance} is away; it will purge its data when it is back")
         except Failure as error:
             self.remaining.append(f"{instance} has not confirmed the purge; purge again: {error}")
         return None
@@ -282,12 +282,24 @@ class _NodeErasure:
 def _leftover_sentences(shard: str, leftovers: ShardLeftovers, *, keep: bool) -> Iterator[str]:
     """Yield a sentence for each kind of data that a shard still holds after a purge."""
     if keep and leftovers.parked_for:
-        yield f"{shard} has parked {leftovers.parked_for:,} messages for them; see `zactor lost`, and purge again"
+        yield (
+            f"{shard} has parked {leftovers.parked_for:,} messages for these entities; see `zactor lost`, and "
+            "purge again"
+        )
     if leftovers.told:
-        yield f"{shard} may have {leftovers.told:,} of the messages that they sent; purge again after delivery"
+        yield (
+            f"{shard} may still hold {leftovers.told:,} of the messages that these entities sent; purge again "
+            "after delivery"
+        )
     if leftovers.steps:
-        yield f"{shard} has {leftovers.steps:,} of their steps; purge again when those have ended"
+        yield (
+            f"{shard} has not finished {leftovers.steps:,} of the steps of these entities; purge again when the "
+            "steps have ended"
+        )
     if leftovers.parked:
-        yield f"{shard} has parked {leftovers.parked:,} messages that they sent; see `zactor lost`, and purge again"
+        yield (
+            f"{shard} has parked {leftovers.parked:,} messages that these entities sent; see `zactor lost`, and "
+            "purge again"
+        )
     for instance in leftovers.older_processes:
         yield f"{instance} {_OLDER}"

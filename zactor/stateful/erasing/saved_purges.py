@@ -97,7 +97,7 @@ def notes_on_purges(
         what = "messages from or to these purged entities still wait; purge again when they are delivered"
         notes.append(f"{what}: {_addresses(node, unfinished)}")
     if repeated.reverted:
-        what = "the purged values of these entities are back; change and purge them again"
+        what = "the restore brought back purged values; change these entities and purge them again"
         notes.append(f"{what}: {_addresses(node, repeated.reverted)}")
     if earlier:
         what = (

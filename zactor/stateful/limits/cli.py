@@ -76,7 +76,7 @@ async def _warn_of_unknown_key(client: TopologyClient, node: str, key: str, time
     except Unhandled:  # a limit of 0.4.0 cannot tell
         return
     if found != [key]:
-        undo = f"If it is a typo: zactor workflow resume {shlex.quote(f'{node}:{key}')}"
+        undo = f"If the key is a typo, undo the pause with: zactor workflow resume {shlex.quote(f'{node}:{key}')}"
         say(one_line(f"{node} has seen no step with the key {key!r} lately.{did_you_mean(key, found)} {undo}"))
 
 

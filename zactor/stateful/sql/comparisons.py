@@ -124,7 +124,9 @@ class ComparisonCheck:
             if any(term.separator == "%" for term in terms) and self._has_fractions(part.tokens):
                 self.warnings.append(f"% drops the fractions in {_shown(part.tokens)}; write mod(a, b)")
             if _joins_before_it_computes(terms):
-                self.warnings.append(f"|| comes first in {_shown(part.tokens)}; put the arithmetic into brackets")
+                self.warnings.append(
+                    f"|| is evaluated before the arithmetic in {_shown(part.tokens)}; put the arithmetic into brackets"
+                )
         self._check_cases(parts)
         self._check_sorting(parts)
         index = 0
@@ -183,7 +185,7 @@ class ComparisonCheck:
         if not is_whole and not is_numeric:
             return "gives a number, since SQLite has only the types integer, real, text and blob; leave the cast out"
         if is_numeric and (is_divided or len(last.tokens) > 1):
-            return "neither rounds nor makes a whole number a fraction; write round(x, 2), or cast(x as real)"
+            return "does not round, and does not convert an integer to a float; write round(x, 2), or cast(x as real)"
         if is_whole and self._has_fractions(value):
             return "cuts off the fraction, so 19.90 * 100 gives 1989; write round(x) or floor(x) within it"
         return ""
@@ -202,11 +204,15 @@ class ComparisonCheck:
         if function == "round" and others and token_at(arguments[1], 0).text == "-":
             return "treats negative places as 0; write round(x / 100.0) * 100"
         if function == "strftime" and first.text is not None and "%" not in first.text:
-            return "has no code in its format; write strftime('%Y-%m-%d %H:%M', time)"
+            return "has no % code in its format; write strftime('%Y-%m-%d %H:%M', time)"
         texts = [(each.text or "").lower() for each in (first, *others)]
         if function in TIME_FUNCTIONS and "utc" in texts and "localtime" not in texts:
             is_utc = "now" in texts or any(each.is_column for each in (first, *others))
-            return "shifts a time that is in UTC already by this machine's zone; leave 'utc' out" if is_utc else ""
+            return (
+                "shifts the time by this machine's UTC offset, but the time is already in UTC; leave 'utc' out"
+                if is_utc
+                else ""
+            )
         return ""
 
     def _has_fractions(self, tokens: _Tokens) -> bool:
@@ -247,7 +253,9 @@ class ComparisonCheck:
             if hint := _hint_for_pattern(one, other.text or "%"):
                 self.warnings.append(f"{_shown(left)} is never like {_shown(right)}; {hint}")
         elif hint := _hint_for_form(one, other, is_ordering=is_ordering):
-            self.warnings.append(f"{_shown(left)} and {_shown(right)} are compared as texts of two forms; {hint}")
+            self.warnings.append(
+                f"{_shown(left)} and {_shown(right)} are compared as texts, but have different formats; {hint}"
+            )
         elif hint := _hint_for_json(one, other, sign) or _hint_for(one, other, is_ordering=is_ordering):
             self.warnings.append(f"{_shown(left)} is a {one.type}, and {_shown(right)} is not; {hint}")
 
@@ -444,7 +452,7 @@ def _is_compact_json(text: str) -> bool:
 def _hint_for(one: _Operand, other: _Operand, *, is_ordering: bool) -> str:
     """Return the fix for a misleading comparison of a time or a number with another type, or ""."""
     if one.type == "time" and other.type == "number":
-        return "unixepoch(time) gives seconds, and wall_ns has 1e9 times as many"
+        return "unixepoch(time) gives seconds, and wall_ns is in nanoseconds"
     if one.type == "time" and other.type == "text":
         if other.text is None:
             return "put both into datetime()" if one.is_column and other.is_column else ""

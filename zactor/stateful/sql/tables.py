@@ -146,12 +146,12 @@ class LoadedTable:
             if self._settings is None:
                 yield f"{what}, and are shown as stored; before the next save, run: zactor state upgrade {node}"
             else:
-                yield f"{what}, and have NULL there; run: zactor state upgrade {node}"
+                yield f"{what}, so missing values are NULL; run: zactor state upgrade {node}"
         for name, count in sorted(self._doubtful.items()):
             what = f"{count:,} of {self._count:,} entities of {node} have not stored {name}, which on_start may set"
             yield f"{what}; if that code is newer than these entities, run: zactor state upgrade {node}"
         for name in self.tables.keys() & self.attributes.keys() & {self.request.table, *self.columns}:
-            yield f"{name} is a Table in only some entities of {node}; the others have it in the column {name}"
+            yield f"{name} is a Table in only some entities of {node}; for the other entities, read the column {name}"
         for field in sorted(self._unknown_fields):
             yield f"{field} is NULL in the values of {node} that were stored before that field was added"
         for name, attribute in self.named_columns().items():
@@ -170,7 +170,7 @@ class LoadedTable:
             if missing and self._settings is None:
                 yield f"{what}: a backup has no settings; to store new defaults, run: zactor state upgrade {node}"
             elif missing and attribute in (self._settings or ()) and not self._may_differ(attribute):
-                yield f"{what}: they have the value of the setting"
+                yield f"{what}: these entities use the value of the node's setting"
 
     def _may_differ(self, setting: str) -> bool:
         """Return whether a start may give some entities a value that differs from the setting."""

@@ -131,7 +131,7 @@ class RunCheck:
         if not self._unshaped:
             return ""
         runs = counted(self._unshaped, "run")
-        gets = "they do not describe their classes, so this check misses any change that you have made to a class"
+        gets = "such runs do not record the fields of their classes, so this check cannot detect a changed class"
         return f"an older zactor has stored {runs} of {self._node}: {gets}"
 
     def objection(self) -> str:
@@ -151,7 +151,10 @@ class RunCheck:
         lines += dict.fromkeys(each.advice for each in differences if each.advice)
         if any(each.advice or not each.needs_patch for each in differences):
             command = f"`zactor state upgrade {self._node}`"
-            lines.append(f"if you have removed `was`, an old name or `new_arguments`, put it back and run {command}")
+            lines.append(
+                "if you have removed a `was=`, an alias for an old name or a `new_arguments` call from your "
+                f"code, these runs may still need it: restore that code, deploy it, and run {command}"
+            )
         if any(each.needs_patch for each in differences):
             lines.append('put the change under `if self.patched("NAME"):`, or wait until these runs have ended')
         elif differences:

@@ -186,7 +186,10 @@ def cancel(
             found = await (client.status if is_dry_run else client.cancel)(each, timeout_s)
             _show(each, found, as_json)
             if found.status == PARKED and found.is_cancelled:
-                ways = "correct the cause and call `workflow retry`; `state erase` gives it up without compensation"
+                ways = (
+                    "fix the cause and run `workflow retry`, or delete the run with `state erase`, which skips "
+                    "its cleanup code"
+                )
                 say(f"{one_line(each)} is cancelled, and stays parked: {ways}")
         return OK
 
@@ -352,7 +355,7 @@ async def _retry(
     if parked is None and not is_failing:
         say(f"{one_line(address)} is not parked, and no step waits for its next attempt: it is {found.status}")
         if found.status == REFUSED:
-            say("it has ended; `workflow start --again` repeats all its asks and steps, with new idempotency keys")
+            say("the run has ended; `workflow start --again` repeats all its asks and steps, with new idempotency keys")
         return False
     _show(address, found, as_json)
     return is_dry or found.status != PARKED

@@ -63,8 +63,11 @@ class RunSelection(NamedTuple):
 def say_cut_errors(node: str, count: int) -> None:
     """Say that `--error` could not judge some runs."""
     if count:
-        because = f"they have over {TEXT_LENGTH_MAX:,} characters, or an earlier zactor has stored them"
-        say(f"--error may have missed runs of {node}: {count:,} have errors that are cut, since {because}")
+        because = f"the text has over {TEXT_LENGTH_MAX:,} characters, or an older zactor stored it"
+        say(
+            f"--error may have missed runs of {node}: for {count:,} of the runs, only a part of the error text"
+            f" was searched, because {because}"
+        )
 
 
 def selection_of(

@@ -125,7 +125,8 @@ def check_schedules(kind: type, first: tuple[type[Message[Any]], ...], place: st
         hints = (written_annotations(base).get(name, "ClassVar") for base in kind.__mro__)
         if any("ClassVar" not in str(hint) for hint in hints):
             problem = (
-                "an annotation would make it a setting: remove the annotation, and make its Cron a setting instead"
+                "a type annotation would make the schedule a setting: remove the annotation, and make its Cron a "
+                "setting instead"
             )
         elif len(name.encode()) > NAME_SIZE_MAX:
             problem = f"its name has more than {NAME_SIZE_MAX} bytes: choose a shorter one"
