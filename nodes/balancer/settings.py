@@ -84,7 +84,7 @@ def without_effect(placed: NodeConfig, defaults: Mapping[str, Any]) -> Iterator[
         yield "it has no workers: add the link `workers`, or set `listen` for external workers"
     for name, default in defaults.items():
         if name in FOR_EXTERNAL and settings.get(name, default) != default and not settings["listen"]:
-            yield f"its {name} has no effect without `listen`"
+            yield f"its setting `{name}` has no effect without `listen`"
         if name in FOR_LINKED and settings[name] != default and not has_linked:
             yield f"its {name} has no effect without linked workers"
     if settings["queue"] <= 0:
@@ -112,11 +112,11 @@ def _idle_weights(placed: NodeConfig) -> Iterator[str]:
     for name, weight in weights.items():
         if weight != 0 and not WEIGHT_MIN <= weight <= WEIGHT_MAX:
             yield _odd_weight(name, weight)
-        idle = f"{name} in its weights has no effect"
+        idle = f"the entry {name} in its setting `weights` has no effect"
         if name not in known and not placed.settings["listen"]:
             yield f"{idle}: no worker has that name.{did_you_mean(name, known)}"
         elif weight and policy in BY_NAME and policy not in WEIGHTED:
-            yield f"{idle} under the policy {policy}; these use weights: {', '.join(WEIGHTED)}"
+            yield f"{idle} under the policy {policy}; these policies use weights: {', '.join(WEIGHTED)}"
         elif weight and policy in BY_NAME and name not in known:
             yield f"{idle}: no linked worker has that name, and all workers of a service have the same weight"
     if linked and not any(weight_of(weights, name) for name in linked):
@@ -136,4 +136,7 @@ def _idle_names(placed: NodeConfig) -> Iterator[str]:
         if name not in handled:
             whole = [each for each in handled if each.endswith(f".{name}")]
             hint = f" Did you mean {whole[0]!r}?" if whole else did_you_mean(name, handled)
-            yield f"{name} in its {setting} has no effect: no linked worker handles such a message.{hint}"
+            yield (
+                f"the entry {name} in its setting `{setting}` has no effect: no linked worker handles such a "
+                f"message.{hint}"
+            )

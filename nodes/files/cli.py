@@ -66,7 +66,8 @@ CHECK_POLLS = 12
 """The most polls for which `df` waits while a new server is being checked. The check takes two surveys."""
 
 TIMEOUT_HINT = (
-    "the servers are slow, paused or away, or the work is large; a part may be done, and a change may still be made"
+    "either the servers are slow, paused or unreachable, or the command needs more time. Some of the work may "
+    "be done already, and a pending change may still take effect"
 )
 
 STALLED_AFTER_S = 30.0

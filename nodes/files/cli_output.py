@@ -395,7 +395,10 @@ def hindrance(space: Space, leaving: ServerSpace, usage: Usage | None = None) ->
         fix = "".join(["add servers to the topology", *ways])
         return f"{count(space.copies, 'copy', 'copies')} of each file need {missing}: {fix}"
     if leaving.zone not in zones and len(zones) < space.copies:
-        return f"it is the last server in zone {leaving.zone}, and copies stay in different zones: add a server there"
+        return (
+            f"it is the last server in zone {leaving.zone}, and the copies of a file must be in different zones; add "
+            "a server to that zone"
+        )
     # A server takes only one copy of each file, however much free space it has.
     stored = space.bytes if usage is None else usage.stored
     usable = sum(min(each.used + each.reserved + each.room, stored) for each in staying)

@@ -160,8 +160,8 @@ async def _while_held(command: Sequence[str], token: int, keeping: asyncio.Task[
     """Run the command, and return its exit code. End the command first if the lease is lost or a signal comes."""
 
     def waits_for(pids: list[int]) -> None:
-        started = f"the subprocesses that {command[0]} has started: {', '.join(map(str, pids))}"
-        print(f"zactor: the lock is held until the end of {started}", file=sys.stderr)
+        started = f"these subprocesses of {command[0]} have ended: {', '.join(map(str, pids))}"
+        print(f"zactor: the lock is held until {started}", file=sys.stderr)
 
     program = LockedCommand(command, {**os.environ, "ZACTOR_LOCK_TOKEN": str(token)})
     gone = asyncio.create_task(asyncio.to_thread(program.all_ended, waits_for))

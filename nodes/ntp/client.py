@@ -528,7 +528,7 @@ def _idle_settings(placed: NodeConfig) -> Iterator[str]:
             yield f"`hosts` lists {host.host} {count} times, but it counts as only one server"
     poll_ns = settings["poll"] or (POLL_HOST_NS if hosts else POLL_NS)
     if 0 < settings["poll_max"] < poll_ns:
-        yield f"its poll_max has no effect where it is below the poll of {format_duration(poll_ns)}"
+        yield f"its poll_max has no effect on servers whose poll interval is already {format_duration(poll_ns)}"
     remote = [host.host for host in hosts if is_remote(host.at(host.host))]
     if remote and poll_ns < POLL_REMOTE_NS_MIN:
         yield f"its poll has no effect on {remote[0]}: other computers are asked at most every 16s"
@@ -537,7 +537,7 @@ def _idle_settings(placed: NodeConfig) -> Iterator[str]:
     for name in ("poll", "poll_max"):
         if settings[name] and not least_ns <= settings[name] <= most_ns:
             limits = f"{format_duration(least_ns)} to {format_duration(most_ns)}"
-            yield f"its {name} has no effect beyond the limits of {limits}"
+            yield f"its setting `{name}` is outside of the supported range, {limits}, so the nearest limit applies"
     if settings["stamps"] == "zeromq" and hosts:
         yield "`stamps: zeromq` has no effect on its hosts, which are asked by UDP"
     if settings["rate"] <= 0:

@@ -72,5 +72,8 @@ def why_nobody_leads(
         return f"no proposer answers; start one of {', '.join(asked_proposers)}"
     if silent_acceptors:
         away = ", ".join(silent_acceptors)
-        return f"no quorum of the acceptors can be reached without {away}, or an election is in progress"
+        return (
+            f"either too few acceptors are reachable for a quorum (no answer from {away}), or an election is in "
+            "progress"
+        )
     return "no proposer has the promises of a quorum of the acceptors yet"

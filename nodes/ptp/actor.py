@@ -536,4 +536,4 @@ def _idle_links(placed: NodeConfig) -> Iterator[str]:
         yield f"it never gets the time: it and all its peers in domain {settings['domain']} are slave_only"
     for peer in same_domain:
         if placed.name not in [each.name for each in peer.linked.get("peers", ())]:
-            yield f"its peer {peer.name} does not have it among its own peers, so neither can follow the other"
+            yield f"its peer {peer.name} does not link back to this clock, so neither clock can follow the other"

@@ -93,5 +93,8 @@ def why_nobody_leads(found: Sequence[tuple[str, RaftStatus | Failure]]) -> str:
     """Return the cause of a missing leader, from the answers of the peers that were asked for their status."""
     silent = [name for name, peer in found if isinstance(peer, Failure) and not isinstance(peer, Refused)]
     if silent:
-        return f"no majority of the peers can be reached without {', '.join(silent)}, or an election is in progress"
+        return (
+            f"either too few peers are reachable for a majority (no answer from {', '.join(silent)}), or an election "
+            "is in progress"
+        )
     return "all peers answer, and none has won an election yet"

@@ -85,4 +85,4 @@ class Transfers:
             because = f"it was asked to, and has not won within {format_duration(timeout_ns)}; see its log"
         else:
             return
-        raise Refused(f"{node} {CANNOT_LEAD}, so {actor.own_name} remains the leader: {because}")
+        raise Refused(f"{actor.own_name} remains the leader, because {node} {CANNOT_LEAD}: {because}")

@@ -135,8 +135,8 @@ class Metadata(RaftPeer):
             yield "`balance_rate` has no effect, since each file server has a copy of every file"
         if settings["lease"] < LEASE_LEAST_NS:
             yield (
-                f"`lease` is shorter than the {format_duration(LEASE_LEAST_NS)} after which clients renew it, so open "
-                "files and slow puts will fail; the default is 8s"
+                f"`lease` is shorter than {format_duration(LEASE_LEAST_NS)}, the interval at which clients renew "
+                "their leases, so open files and slow uploads will fail; the default is 8s"
             )
         if settings["survey_every"] < SURVEY_LEAST_NS:
             yield f"`survey_every` below {format_duration(SURVEY_LEAST_NS)} keeps the servers busy; the default is 2s"

@@ -503,9 +503,12 @@ class MountedFiles:
             await asyncio.wait(self._background)
         for file in self.all_open():
             if file.change is not None and file.has_name:
-                self.remote.say(f"{file.node} was still open, and its changes are not stored")
+                self.remote.say(f"{file.node} was still open when the mount ended, so its unsaved changes are lost")
             elif file.has_name and any(each.may_map and each.node.pages.has_faults for each in file.descriptors):
-                self.remote.say(f"{file.node} was still open, and changes to a mapping since its last msync are lost")
+                self.remote.say(
+                    f"{file.node} was still open when the mount ended, so anything written through mmap since the "
+                    "last msync is lost"
+                )
             await file.close()
 
     async def store_now(self, file: OpenFile, caller: Descriptor | None = None) -> None:

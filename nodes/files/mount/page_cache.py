@@ -550,7 +550,10 @@ class PageCache:
             try:
                 await work
             except OSError as error:
-                self._files.remote.say(f"{node}: a mapping may show older bytes: {error.strerror}")
+                self._files.remote.say(
+                    f"{node}: cannot refresh the page cache, so a memory mapping of this file may show outdated "
+                    f"data: {error.strerror}"
+                )
 
         task = asyncio.create_task(run())
         self._drops[task] = node

@@ -50,11 +50,17 @@ for path in sys.argv[1:]:
         print(path)
 """
 
-_ADVICE = "to be safe, let each process open this file before the files that it reads"
+_ADVICE = "to be safe, each process should open the mapped file before it opens the files that it reads from"
 
-_WARNING = f"the kernel drops this file from its cache, so a running read into its mapping may lose bytes; {_ADVICE}"
+_WARNING = (
+    "the kernel is dropping this memory-mapped file from the page cache. A program that is now reading another file "
+    f"directly into the mapping may lose bytes; {_ADVICE}"
+)
 
-_EARLY_WARNING = "a program writes to its mapping, and a read from {source} straight into that mapping could lose bytes"
+_EARLY_WARNING = (
+    "a program writes to this file through a memory mapping, and a read from {source} straight into that mapping "
+    "could lose bytes"
+)
 
 
 async def is_mapped(node: Node, threads: Iterable[int], *, to_write: bool = False) -> bool:

@@ -143,7 +143,10 @@ class LessonProposer(Actor):
         told = {name for learner in learners for name in learner.links.get("proposers", placed.instances)}
         untold = [name for name in placed.instances if name not in told]
         if untold:
-            yield f"no learner links to {', '.join(untold)}, so it is never told what is chosen, and answers nobody"
+            yield (
+                f"no learner links to {', '.join(untold)}, so this proposer never learns the chosen value, and "
+                "cannot answer its clients"
+            )
 
     async def on_start(self) -> None:
         """Load the last ballot, and propose. Raises `UserError` if the quorums were changed."""
@@ -261,7 +264,7 @@ class LessonLearner(Actor):
                 mine = placed.settings[name]
                 other = proposer.settings.get(name)
                 if mine != other:
-                    yield name, f"expected the same as {proposer.name!r} has, {other}, found {mine}"
+                    yield name, f"expected {other} (the same value as in {proposer.name!r}), found {mine}"
 
     async def on_start(self) -> None:
         """Ask the acceptors what was accepted before. Raises `UserError` if the quorums were changed."""
