@@ -158,8 +158,8 @@ def _warn_of_long_wait(span_ns: int) -> None:
     _places_of_long_waits.add(place)
     text = (
         f"{place}a timer, timeout or sleep waits {span_ns / (YEAR_S * 10**9):,.0f} years. A plain number counts as "
-        "seconds, and a Duration setting that is divided is a plain number of nanoseconds: write `self.expiry / 2e9` "
-        "for half of it. To wait for ever, write math.inf"
+        "seconds, but dividing a Duration setting gives a plain number of nanoseconds. For half of the setting "
+        "`expiry`, write `self.expiry / 2e9`. To wait for ever, write math.inf"
     )
     try:
         warn_user(text)

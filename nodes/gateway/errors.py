@@ -106,7 +106,7 @@ def _outcome(failure: Exception) -> tuple[int, str]:
     if isinstance(failure, Corrupt):  # its text has the keys of other entities
         return 500, "the stored state is damaged; the log of the topology names the file"
     if isinstance(failure, ActorFailed) and f": {TooLarge.__name__}: " in str(failure):
-        return 500, "a state or a message would be larger than its limit; the log of the topology names it"
+        return 500, "a node's state or a message would be larger than its limit; see the log of the topology"
     return 500, "the request has failed; the log of the topology has the reason"
 
 

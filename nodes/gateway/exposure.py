@@ -31,7 +31,7 @@ class Exposure:
     def errors(self, linked: Collection[str]) -> Iterator[str]:
         """Yield an error text for each wrong pattern of a gateway that is linked to these actors."""
         if not self.patterns:
-            yield f"a gateway serves only what is named here: expected {FORM}"
+            yield f"a gateway serves only the messages that its setting `expose` lists: expected {FORM}"
         nodes = list(dict.fromkeys(each.partition("/")[0] for each in linked))
         for pattern in self.patterns:
             node, _, message = pattern.rpartition(".")

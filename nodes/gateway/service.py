@@ -153,8 +153,10 @@ class GatewayService:
             name = pattern.rpartition(".")[2]
             known = self.catalog.names_at(node)
             because = self.catalog.left_out(node, name)
-            hint = f" It is left out, since {because}" if because else did_you_mean(name, known)
-            texts.append(f"{pattern} serves nothing.{hint or ' Its messages are: ' + (', '.join(known) or 'none')}")
+            hint = f" The message is left out, since {because}" if because else did_you_mean(name, known)
+            texts.append(
+                f"{pattern} serves nothing.{hint or ' The messages of the node are: ' + (', '.join(known) or 'none')}"
+            )
         return {"nothing_exposed": "; ".join(texts)} if texts else {}
 
     # --- messages

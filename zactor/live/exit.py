@@ -75,7 +75,7 @@ class NodeEnding:
         # The stop of their node has named the steps that it has cut off.
         if names := [name for name in _wait_for_threads() if not name.startswith("in_thread of steps of ")]:
             late = f"had not ended {THREADS_S:g} s after the stop"
-            unfinished(f"the thread {', '.join(names)} {late}; let on_stop end it and wait for it")
+            unfinished(f"the thread {', '.join(names)} {late}; stop and join the thread in on_stop")
         atexit._run_exitfuncs()
         for file in sorted(self._files(), key=_depth):
             try:

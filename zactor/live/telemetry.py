@@ -82,7 +82,7 @@ def missing_sdk(topology: str, own: Mapping[str, str]) -> str:
         return ""
     if asking_variable(own):
         require_libraries(f"{topology} asks for spans by {asking_variable(own)}, and so", "otel")
-    return f"{variable} is set, but there are no spans without the extra otel: {install_command(_OF_THE_EXTRA)}"
+    return f"{variable} is set, but exporting spans needs the extra `otel`; run: {install_command(_OF_THE_EXTRA)}"
 
 
 def span_export(assignment: Assignment) -> SpanExport | str:

@@ -98,7 +98,9 @@ def _from_stored_form(digits: Any, annotation: Any) -> Any:
     try:
         value = reader_of(annotation).of_stored(bytes.fromhex(digits))
     except (ValueError, TypeError) as problem:
-        raise WrongValueError((), f"cannot read the value that was set in Python code: {problem}") from None
+        raise WrongValueError(
+            (), f"this setting was given as a Python object, and zactor cannot rebuild that object: {problem}"
+        ) from None
     if not fits(annotation, value):
         raise WrongValueError((), f"expected {type_name(annotation)}, found a {type(value).__name__}")
     return value

@@ -122,8 +122,8 @@ class WebAdmission:
         host = headers.get(b"host", b"localhost")
         if not self._is_own_host(host):
             text = (
-                "without tokens this gateway serves only requests whose Host is 127.0.0.1, localhost, or one of its "
-                "`domains`"
+                "this gateway has no tokens, so it serves only requests whose Host is 127.0.0.1, localhost, or a name "
+                "in its setting `domains`"
             )
             raise GatewayError(403, "Forbidden", text)
         if b"origin" in headers or headers.get(b"sec-fetch-site") in _OTHER_SITES:

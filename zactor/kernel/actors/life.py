@@ -631,7 +631,7 @@ class Lifecycle:
                 self.stop_now(cell, f"{UNFINISHED}it failed during its stop: {_reason(error)}")
                 return
             if parent is None:
-                self.end(cell, f"{cell.name} failed: {decision.because}, the last: {_reason(error)}")
+                self.end(cell, f"{cell.name} failed: {decision.because}; the last error: {_reason(error)}")
                 return
             self.stop_now(cell, f"failed: {_reason(error)}")
             failure = ActorFailed(f"its child {cell.name} failed: {_reason(error)}")

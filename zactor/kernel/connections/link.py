@@ -331,11 +331,11 @@ class PeerLink:
         is_answer = session == self.session and self.ours == GREETING
         is_own = source[-1:] == "#"  # a connection that this side has opened has no token
         if kind == "$forgotten" and self.is_open and (is_own or source in self.sources):
-            return [self._end("lost", f"{self.process} lost its connection to us")]
+            return [self._end("lost", f"{self.process} lost its connection to this process")]
         if kind == "$goaway" and is_own:
             if is_answer:  # a client may find room when it tries again later
                 event = "lost" if self.us.process[:1] == "@" else "it says GOAWAY"
-                lost = self._end(event, f"{self.process} refused us: {because}")
+                lost = self._end(event, f"{self.process} refused the connection: {because}")
                 self.because = f"refused: {because}"
                 return [lost]
             return [] if session < self.session else None
@@ -355,7 +355,7 @@ class PeerLink:
             return [SessionBegun(is_open=True)]
         if source in self.sources:  # the answer to the second of two HELLOs
             if welcome.life != self.life and self.is_open:
-                return [self._end("lost", f"{self.process} had lost its connection to us")]
+                return [self._end("lost", f"{self.process} had lost its connection to this process")]
             return []
         return [] if session < self.session else None
 

@@ -79,7 +79,9 @@ class Greetings:
             because, superseded = _refusal(letter) if kind == "$goaway" else ("", False)
             events = link.hear_answer(source, kind, frame.session, welcome, because, self._kernel.world.now_ns())
             if superseded and events:  # without events, the GOAWAY belongs to an earlier session
-                self._kernel.life.end(None, f"{link.process} says: {because}; this is {self._peers.us.incarnation}")
+                self._kernel.life.end(
+                    None, f"{link.process} says: {because}; this process is incarnation {self._peers.us.incarnation}"
+                )
         if events is None or link is None:
             self._peers.note_rejection(source, "frame out of place", f"{kind}, which nobody awaits")
             return False

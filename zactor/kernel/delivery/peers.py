@@ -169,7 +169,10 @@ class Peers:
         self.heartbeats.begin()
         own = entries.get(self.us.process)
         if own is not None and own.incarnation > self.us.incarnation:
-            because = f"incarnation {own.incarnation} of {self.us.process} runs; this is {self.us.incarnation}"
+            because = (
+                f"incarnation {own.incarnation} of {self.us.process} runs; "
+                f"this process is incarnation {self.us.incarnation}"
+            )
             self._kernel.life.end(None, because)
         for link in self.links_in_order():
             if link.process in entries:

@@ -64,4 +64,4 @@ class Refusals:
         if self._count < REFUSALS_MAX:
             return None
         wants = "has another key" if self._has_keys else "wants a key"
-        return "refused", f"it ends each handshake; it probably {wants}"
+        return "refused", f"the other side hangs up during each handshake; it probably {wants}"

@@ -189,7 +189,7 @@ class _OutgoingLane:
         elif refusal is not None and to.lane == CONTROL:
             reason, detail = refusal
             self._owner.note_rejection(f"{to.process} at {self._address}", reason, detail)
-            self._owner.barred(to.process, f"{to.process} does not let us in at {self._address}: {detail}")
+            self._owner.barred(to.process, f"{to.process} rejects the connection at {self._address}: {detail}")
 
     def shut(self) -> None:
         """End the present connection, so that libzmq makes a new one."""

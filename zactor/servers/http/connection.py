@@ -569,7 +569,7 @@ class HttpConnection(HttpToolsProtocol):
         readers = self.tables.readers
         path = cycle.scope["raw_path"].removeprefix(self.root_path.encode())
         if readers.holds_back(path) and not cycle.disconnected and not await readers.room(path):
-            self._refuse(busy("the answers that other clients have not read yet fill the memory of this server"))
+            self._refuse(busy("this server's buffer is full, because other clients have not read their answers yet"))
         if cycle.disconnected:
             self._is_ending = True
 
