@@ -279,8 +279,8 @@ REFUSED = {
     "async def f(self) -> int: yield 1": "its return type must be an async iterator",
     "async def f(self) -> AsyncIterator[int]: yield 1": r"write @method\(interleave=True\)",
     "def f(self, a: int = 1, b: int = field(was='c')) -> int: ...": "`b` has no default.*write `\\*,` before it",
-    "def stop(self) -> None: ...": "Actor.stop is zactor's own; choose another name",
-    "def on_start(self) -> None: ...": "Actor.on_start is zactor's own",
+    "def stop(self) -> None: ...": "uses that name for Actor.stop; choose another name",
+    "def on_start(self) -> None: ...": "uses that name for Actor.on_start",
     "def total(self) -> int: ...": "a setting or a link has that name",
     "def waiting(self) -> int: ...": r"line \d+ assigns self.waiting",
     "def add(self, cents: int = 1) -> int: ...": (

@@ -231,7 +231,7 @@ def test_clocks_that_go_back_or_were_never_set_or_are_slow(tmp_path: Path, monke
     with monkeypatch.context() as patch:
         times = iter(range(doctor.CLOCK_READS, 0, -1))
         patch.setattr(time, "monotonic_ns", lambda: next(times))
-        assert "it goes back" in only(doctor._clock, tmp_path).found
+        assert "jumps backwards" in only(doctor._clock, tmp_path).found
     with monkeypatch.context() as patch:
         patch.setattr(time, "gmtime", lambda: time.localtime(0))
         assert "timedatectl" in only(doctor._clock, tmp_path).mend

@@ -49,7 +49,7 @@ def test_commands_go_on_after_the_runs_were_removed(alone: Place) -> None:
         done = alone.run(f"zactor {line}")
         assert done.code == 0, done.err
 
-    assert "was removed while it ran" in done.err
+    assert "was removed while the topology was running" in done.err
     assert alone.command("zactor down").out == "hello: stopped\n"
 
 

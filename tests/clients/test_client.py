@@ -192,7 +192,7 @@ def test_a_client_that_was_cut_off_and_forgotten_hears_so_once_and_is_answered_a
             (name,) = (name for name in made.world.kernel.peers.links if name.startswith("@"))
             made.world.kernel.peers.lose(made.world.kernel.peers.links[name], "its connection broke")
 
-            with pytest.raises(ConnectionLost, match="server lost its connection to us"):
+            with pytest.raises(ConnectionLost, match="server lost its connection to this process"):
                 await client.ask("server", Greet(name="x"))
             return await client.ask("server", Greet(name="again"))
 

@@ -241,7 +241,7 @@ def client(settings: str) -> str:
         (client("hosts: ['a.example iburst']"), "hosts: expected a server such as pool.example.org"),
         (client("hosts: [a.example, 'A.example:123']"), "lists a.example 2 times"),
         (client("hosts: [a.example], poll: 1s"), "its poll has no effect on a.example"),
-        (client("hosts: [localhost], poll: 1ms"), "its poll has no effect beyond"),
+        (client("hosts: [localhost], poll: 1ms"), "`poll` is outside of the supported range"),
         (client("hosts: [a.example], poll_max: 30s"), "its poll_max has no effect"),
         (client("hosts: [a.example], stamps: zeromq"), "has no effect on its hosts"),
         ("s: {kind: ntp.server, settings: {rate: 0}}", "rate: expected"),
@@ -251,7 +251,7 @@ def client(settings: str) -> str:
         (ptp("a", "b", "clock_class: 6, servo: pi") + ptp("b", "a"), "a: its servo has no effect"),
         (ptp("a", "b") + ptp("b", "a", "domain: 1"), "none of its peers has its domain 1"),
         (ptp("a", "b", "slave_only: true") + ptp("b", "a", "slave_only: true"), "are slave_only"),
-        (ptp("a", "b") + ptp("b", "a") + ptp("c", "a"), "c: its peer a does not have it among its own peers"),
+        (ptp("a", "b") + ptp("b", "a") + ptp("c", "a"), "c: its peer a does not link back to this clock"),
         (ptp("a", "b", "step_max: 0") + ptp("b", "a"), "step_max: expected a duration above 0"),
     ],
 )
@@ -262,7 +262,7 @@ def test_check_names_a_setting_that_is_senseless_or_has_no_effect(nodes: str, sa
 def test_check_names_two_nodes_that_steer_one_clock() -> None:
     nodes = "s: {kind: ntp.server}," + client("hosts: [localhost], steers: true")
 
-    assert "c and clock/c steer the one clock of process c" in checked(nodes, "clock: {source: s}")
+    assert "c and clock/c steer the same clock in process c" in checked(nodes, "clock: {source: s}")
 
 
 @pytest.mark.parametrize("name", ["ntp.yaml", "ptp.yaml", "time-lesson.yaml", "trials/ptp-trial.yaml"])

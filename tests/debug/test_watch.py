@@ -304,7 +304,7 @@ def test_a_ring_says_from_when_it_knows(tmp_path, replay):
     first, *others = rows(printed)
     assert first == ("checkpoint", f"sum: None -> {200 - len(others)}")
     assert 0 < len(others) < 200
-    assert "older inputs are not in it" in printed.err
+    assert "older inputs are not in this recording" in printed.err
 
 
 def test_a_message_to_itself_is_no_timer_and_a_breakpoint_is_passed(tmp_path, replay, monkeypatch):
@@ -386,7 +386,7 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
         (["--changes", "paymets"], 2, "a never had the attribute paymets. Did you mean payments?"),
         (["--stop-when", "self.paymets"], 1, "the actor has no attribute paymets. Did you mean payments?"),
         (["--stop-when", "self.payments > 2 and self.acounts"], 1, "at times: the actor has no attribute acounts. Did"),
-        (["--stop-when", "self.payments > 2 and self.accounts['eve']"], 1, "made it false at times: KeyError: 'eve'"),
+        (["--stop-when", "self.payments > 2 and self.accounts['eve']"], 1, "which counts as false: KeyError: 'eve'"),
         (["--stop-when", "payments"], 1, "write self.NAME or old.NAME"),
         (["--stop-when", "self.lock.locked()"], 1, "lock cannot be tracked"),
         (["--stop-when", "self.payments.size"], 1, "'int' object has no attribute 'size'"),

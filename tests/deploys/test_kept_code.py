@@ -149,7 +149,7 @@ def test_a_large_project_gets_a_warning_and_no_code(
 
     present = present_code(project(tmp_path, {"app.py": "", "b.py": ""}))
 
-    assert (present.id, "no code is kept" in present.warning) == ("", True)
+    assert (present.id, "cannot save a copy" in present.warning) == ("", True)
 
 
 def test_files_are_read_again_while_one_is_being_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -100,7 +100,7 @@ def test_a_leader_that_does_not_answer_is_not_said_to_be_missing(far: Launched) 
     zactor("fault", "heal", folder=far.folder)
 
     assert (
-        done.stderr == "zactor: no leader has answered, and it is not known whether one leads: no answer came from kv\n"
+        done.stderr == "zactor: no leader has answered, but a silent peer may be the leader: no answer came from kv\n"
     )
     assert "is open, and its process does not answer" in rows.stdout
     assert "cannot reach" not in rows.stderr

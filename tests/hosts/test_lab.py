@@ -82,7 +82,7 @@ def test_logs_and_recordings_of_all_hosts_are_read_as_those_of_one(three: Lab) -
         assert {"kv/0", "kv/1", "kv/2"} <= {line.split()[1] for line in three.zactor(host, "logs").stdout.splitlines()}
     assert "outputs as recorded" in three.zactor("a", "replay", "mine").stdout
     three.cut("c")
-    assert "host c is missing" in three.zactor("a", "logs").stderr
+    assert "host c may be missing" in three.zactor("a", "logs").stderr
     three.heal("c")
 
 

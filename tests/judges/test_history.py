@@ -57,19 +57,22 @@ def test_an_operation_is_written_before_its_invocation_returns() -> None:
     ("line", "problem"),
     [
         (b'{"event":"ok","at":5', "h:4: the line is cut off"),
-        (b'{"event":"ok","at":5\n', "h:4: it is not an event of a history (Input data was truncated)"),
+        (b'{"event":"ok","at":5\n', "h:4: this line is not a valid event (Input data was truncated)"),
         (
             b'{"event":"gone","at":90,"id":0}\n',
-            "h:4: it is not an event of a history (Invalid value 'gone' - at `$.event`)",
+            "h:4: this line is not a valid event (Invalid value 'gone' - at `$.event`)",
         ),
         (
             b'{"event":"ok","at":90,"id":"0"}\n',
-            "h:4: it is not an event of a history (Expected `int`, got `str` - at `$.id`)",
+            "h:4: this line is not a valid event (Expected `int`, got `str` - at `$.id`)",
         ),
-        (b'{"event":"ok","at":90,"id":7}\n', "h:4: operation 7 ends and was never invoked"),
-        (b'{"event":"invoke","at":90,"id":1,"client":"a","function":"get"}\n', "h:4: operation 1 was invoked before"),
-        (b'{"event":"ok","at":9,"id":0}\n', "h:4: it is at 9, earlier than the line before it"),
-        (b"\xff\xfe\n", "h:4: it is not an event of a history"),
+        (b'{"event":"ok","at":90,"id":7}\n', "h:4: operation 7 ends, but no earlier line invokes it"),
+        (b'{"event":"invoke","at":90,"id":1,"client":"a","function":"get"}\n', "h:4: operation 1 is invoked twice"),
+        (
+            b'{"event":"ok","at":9,"id":0}\n',
+            "h:4: the time of this event (9) is earlier than the time of the previous event",
+        ),
+        (b"\xff\xfe\n", "h:4: this line is not a valid event"),
     ],
 )
 def test_damage_is_told_with_its_line_and_what_stands_before_is_kept(line: bytes, problem: str) -> None:
@@ -86,7 +89,7 @@ def test_damage_is_told_with_its_line_and_what_stands_before_is_kept(line: bytes
 def test_an_operation_ends_once() -> None:
     lines = recorded()
 
-    assert read([*lines, b'{"event":"ok","at":99,"id":2}\n'], "h").damage == "h:9: operation 2 has ended before"
+    assert read([*lines, b'{"event":"ok","at":99,"id":2}\n'], "h").damage == "h:9: operation 2 ends twice"
 
 
 @pytest.mark.parametrize("first", [b"", b"name: quickstart\n", b'{"a":1}\n', b"[]\n", b"\x89PNG\r\n"])

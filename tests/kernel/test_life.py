@@ -239,9 +239,9 @@ def test_a_restart_ends_timers_children_suspended_handlers_and_pending_asks() ->
 @pytest.mark.parametrize(
     ("kind", "given", "breaks", "because"),
     [
-        (Sum, {}, 6, "5 restarts in 60 s, the last: broken"),
-        (Stubborn, {"failures": 100}, 0, "5 restarts in 60 s, the last: not yet"),
-        (Escalating, {}, 1, "its policy for ValueError, the last: broken"),
+        (Sum, {}, 6, "5 restarts in 60 s; the last error: broken"),
+        (Stubborn, {"failures": 100}, 0, "5 restarts in 60 s; the last error: not yet"),
+        (Escalating, {}, 1, "its policy for ValueError; the last error: broken"),
     ],
 )
 def test_an_escalation_at_the_top_ends_the_process_and_says_why(kind, given, breaks, because) -> None:

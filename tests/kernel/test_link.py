@@ -750,4 +750,6 @@ def test_answers_to_greetings_count_on_the_connections_of_both_sides() -> None:
 
     assert link.hear_answer("b#1#control#x", "$welcome", 0, msgspec.structs.replace(WELCOME, life=7), "", 0) == []
     assert link.hear_answer("b#1#control#", "$welcome", 1, WELCOME, "", 0) == [links.SessionBegun(is_open=True)]
-    assert link.hear_answer("b#1#control#x", "$forgotten", 0, None, "", 0)[0].because == "b lost its connection to us"
+    assert link.hear_answer("b#1#control#x", "$forgotten", 0, None, "", 0)[0].because == (
+        "b lost its connection to this process"
+    )

@@ -489,7 +489,7 @@ def test_a_superseded_process_ends_when_its_book_says_so() -> None:
 
     front.peers.on_book({}, {"front": ProcessEntry(2, True), "back": ProcessEntry(1, True)})
 
-    assert front.fatal == "incarnation 2 of front runs; this is 1"
+    assert front.fatal == "incarnation 2 of front runs; this process is incarnation 1"
 
 
 def test_a_superseded_process_ends_when_another_refuses_it() -> None:
@@ -502,7 +502,7 @@ def test_a_superseded_process_ends_when_another_refuses_it() -> None:
     lose(front)
     virtual.run(seconds=0.1)
 
-    assert (before, front.fatal) == (None, "back says: incarnation 2 of front runs; this is 1")
+    assert (before, front.fatal) == (None, "back says: incarnation 2 of front runs; this process is incarnation 1")
     assert back.peers.rejections["old incarnation"] == 1
     assert received(back) == []
 
@@ -519,7 +519,7 @@ def test_a_superseded_process_ends_when_its_connections_do() -> None:
     outside.say("far", Item(number=7))
     virtual.run(seconds=0.1)
 
-    assert front.fatal == "back says: incarnation 2 of front runs; this is 1"
+    assert front.fatal == "back says: incarnation 2 of front runs; this process is incarnation 1"
     assert received(back) == []
 
 
@@ -633,7 +633,7 @@ def test_who_was_refused_says_why_to_those_who_ask() -> None:
     assert not caught.value.sent
 
     virtual.publish()  # the book comes again: it is tried again, and it is as before
-    with pytest.raises(ConnectionLost, match="far: back refused us: the connection reached back of topology run"):
+    with pytest.raises(ConnectionLost, match="far: back refused the connection: the connection reached back of"):
         virtual.result(outside.ask(outside.to("far"), Item(number=1)))
 
 

@@ -144,7 +144,7 @@ def computer(*taints: str) -> Object:
 def test_a_control_plane_holds_no_peer_and_a_drained_computer_will() -> None:
     two = [computer(), computer("node.kubernetes.io/unschedulable"), computer("node-role.kubernetes.io/control-plane")]
 
-    assert "2 of 3 peers, since the cluster has 2" in next(checks.of_nodes(made("raft-kv"), two))
+    assert "2 of 3 peers, since the cluster has only 2" in next(checks.of_nodes(made("raft-kv"), two))
     assert not list(checks.of_nodes(made("raft-kv", together=True), two))
     assert not list(checks.of_nodes(made("raft-kv"), [*two, computer()]))
 

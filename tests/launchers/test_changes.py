@@ -173,9 +173,9 @@ def test_a_host_may_get_another_name_or_another_address() -> None:
 
 
 def test_what_runs_gets_no_hosts_and_loses_none() -> None:
-    with pytest.raises(UserError, match="t runs without hosts; bring it down first"):
+    with pytest.raises(UserError, match="t runs without hosts; to change that, first run"):
         check_moves(topology(instance("n")), on("a"), [])
-    with pytest.raises(UserError, match="t runs on hosts; bring it down first"):
+    with pytest.raises(UserError, match="t runs on hosts; to change that, first run"):
         check_moves(on("a"), topology(instance("n")), [])
 
 

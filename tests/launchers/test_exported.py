@@ -53,6 +53,9 @@ def test_a_node_that_may_have_files_and_one_that_is_taken_out_are_named(tmp_path
     export(tmp_path, NODES)
 
     assert export(tmp_path, {"texts": ("Filer", {"was": "docs"}), "shard": NODES["shard"]}) == [
-        "texts would start without the state of docs, which stays in its volume, if it has files",
+        (
+            "texts would start without the state of docs, which stays in its volume "
+            "(this matters only if the node stores files)"
+        ),
         "shop: not in the file, and the state is kept in the volume",
     ]

@@ -119,7 +119,7 @@ def test_no_file_of_a_host_leaves_the_run_or_replaces_the_own_log() -> None:
 
 @pytest.mark.parametrize("part", [FilePart("book.json", 1, 0, 1), FilePart("", 1, 0, 1), FilePart("a.rec", 1, 0, 2)])
 def test_what_is_no_file_of_a_run_is_refused(tmp_path: Path, part: FilePart) -> None:
-    with pytest.raises(ValueError, match="sent invalid data for"):
+    with pytest.raises(ValueError, match="arrived incomplete"):
         _keep(tmp_path / part.name, part, b"1")
 
 

@@ -130,10 +130,12 @@ def test_a_process_that_ends_before_all_are_ready_fails_the_start_and_is_not_tri
             process.bind()
         await story.turns(lambda: story.engine.last("b").books)
         story.engine.last("a").ready()
-        story.engine.last("b").on_report(ProcessReport("failed", because="5 restarts in 60 s, the last: no such luck"))
+        story.engine.last("b").on_report(
+            ProcessReport("failed", because="5 restarts in 60 s; the last error: no such luck")
+        )
         story.engine.last("b").on_exit(70)
 
-        with pytest.raises(StartFailed, match=r"b: 5 restarts in 60 s, the last: no such luck \(exit 70\)"):
+        with pytest.raises(StartFailed, match=r"b: 5 restarts in 60 s; the last error: no such luck \(exit 70\)"):
             await start
         await story.run.stop()
         assert len(story.engine.started) == 2

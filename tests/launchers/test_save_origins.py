@@ -73,7 +73,7 @@ def test_a_save_of_0_4_is_whole_only_with_a_state_for_each_node(project, monkeyp
     checked = project.zactor("restore", "saved", "--check")
 
     assert (checked.code, verdict in checked.out) == (0, True)
-    assert says(checked, "does not tell whether it has failed; it has no state of stock") == bool(lost)
+    assert says(checked, "may be incomplete: it has no state of stock") == bool(lost)
 
 
 @pytest.mark.parametrize(

@@ -133,8 +133,8 @@ KEYED = node("n", 3, copies=3, keyed=True)
         (durable("n"), [COPIES], ""),
         (durable("n"), [KEYED], "its class is keyed"),
         (durable("n/0"), [COPIES], "has replicas"),
-        (plain("old/0", "@copies"), [HEIR], "keep that name"),
-        (durable("old"), [node("new", was="old", copies=1)], "keep that name"),
+        (plain("old/0", "@copies"), [HEIR], "keep the name old"),
+        (durable("old"), [node("new", was="old", copies=1)], "keep the name old"),
         (durable("old"), [node("new", was="old", durable=1), COPIES], ""),
         (durable("old"), [node("new", to="n", was="old", durable=1), COPIES], "the shards of n"),
         (durable("old"), [node("new", was="old", durable=1), node("n", to="new", copies=1)], "the shards of n"),
@@ -242,7 +242,7 @@ def test_an_export_removes_only_workers_and_the_peers_that_were_asked_about(expo
 def test_an_export_does_not_give_copies_to_a_durable_node(export: Any) -> None:
     export(node("n", durable=1))
 
-    with pytest.raises(UserError, match="bring it into copies"):
+    with pytest.raises(UserError, match="convert the state for a node"):
         export(node("n", copies=1))
 
 

@@ -186,7 +186,7 @@ async def test_an_import_that_is_interrupted_is_finished_by_the_next_up(operator
         patch.setattr(*how, crash)
         with pytest.raises((UserError, OSError), match="the power fails"):
             await operator.up({"ledger": node("Ledger", copies=1)})
-    with pytest.raises(StateRefused, match="call up with the file that has ledger/0"):
+    with pytest.raises(StateRefused, match="with the topology file that has ledger/0"):
         await operator.up({"ledger": node("Ledger")})
     await operator.up({"ledger": node("Ledger", copies=1)})
     assert await add(operator, "ledger") == 6

@@ -165,7 +165,7 @@ async def test_an_ask_of_who_does_not_let_us_in_fails_with_the_reason(key: str, 
     wait = client.kernel.ask(cell, Ref("echo"), Say(text="hi"), 10**12)
     await eventually_in_loop(lambda: wait.done)
     assert isinstance(wait.error, ConnectionLost)
-    assert "there does not let us in at tcp://127.0.0.1:" in str(wait.error)
+    assert "there rejects the connection at tcp://127.0.0.1:" in str(wait.error)
     assert re.search(because, str(wait.error))
     await client.close()
     await there.close()

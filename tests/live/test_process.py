@@ -251,7 +251,7 @@ async def test_a_node_that_fails_beyond_its_policy_ends_its_host(tmp_path: Path,
     await host.stop()
 
     assert host.failure is not None
-    assert "node failed: 0 restarts in 60 s, the last: no such luck" in host.failure
+    assert "node failed: 0 restarts in 60 s; the last error: no such luck" in host.failure
 
 
 @in_loop

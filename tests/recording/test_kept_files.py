@@ -74,7 +74,7 @@ def test_a_damaged_start_of_a_segment_is_said_and_costs_no_record(tmp_path: Path
     found = read(path)
 
     assert numbers(found) == list(range(200))
-    assert found.damage == [f"offset {at - at % SEGMENT}: the start of a segment is not as it was written"]
+    assert found.damage == [f"offset {at - at % SEGMENT}: the header of a segment is damaged"]
 
 
 def test_a_record_with_a_damaged_size_is_missed_alone_and_its_place_is_known(tmp_path: Path) -> None:

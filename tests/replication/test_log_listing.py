@@ -145,7 +145,7 @@ def test_a_folder_is_read_after_a_snapshot_and_up_to_damage(virtual, kind, tmp_p
     damaged = shown(kind, {leader: log_in_folder(tmp_path / leader, ALGORITHMS[kind].stored_reader, kind)}, capsys)
     (other,) = ALGORITHMS.keys() - {kind}
 
-    assert f"a snapshot has replaced all up to index {index}" in err
+    assert f"a snapshot has replaced all entries up to index {index}" in err
     assert [line.split("key=b")[1][1] for line in out.splitlines()[1:]] == ["c", "d", "e"]
     assert "the log ends at" in beyond.err
     assert "is damaged at offset" in damaged.err

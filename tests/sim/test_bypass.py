@@ -22,8 +22,8 @@ def test_a_default_link_that_bypasses_a_balancer_is_named_with_its_fix() -> None
     (warning,) = warnings_for(BALANCER, "")
 
     assert warning == (
-        "the workload's link register leads straight to register/0, so no request passes front;"
-        " choose its target under sim, as in links: {register: front}"
+        "the workload's link register leads straight to register/0, so all requests bypass front;"
+        " set the link's target under `sim`, as in links: {register: front}"
     )
 
 

@@ -175,7 +175,7 @@ def test_two_sides_get_a_warning_exactly_if_no_path_lies_between_them(how: str, 
 
     has_effect = any(network.way(*pair).distance_ns for pair in permutations(("a/0", "a/1", "b", "kv"), 2))
 
-    is_named = ["no process is left for one side" in text for text in warnings_of(**written)]
+    is_named = ["one of its two sides has no process" in text for text in warnings_of(**written)]
     assert is_named == ([] if has_effect else [True])
 
 
@@ -188,7 +188,7 @@ def test_two_sides_get_a_warning_exactly_if_no_path_lies_between_them(how: str, 
         ("[]", "{at: 1s, do: cut, between: ['@clients', a]}", ["1.000 s cut @clients <-> a: there is no client"]),
         ("[]", "{at: 1s, do: kill, node: [a, '@client-0']}", ["no effect on @client-0"]),
         ("[]\n  spare: '@client-0'\n  steady: '*'\n  away: a", "", ["sim.spare: '@client-0' has", "sim.steady: '*'"]),
-        ("[{between: [[a/0, a/1], a], delay: 1s}]", "", ["no process is left"]),
+        ("[{between: [[a/0, a/1], a], delay: 1s}]", "", ["sides has no process"]),
         ("[{between: [[a/0, a/1], a], delay: 1s}]\n  replicas: {a: 2..3}", "", []),
     ],
 )

@@ -462,7 +462,7 @@ def test_a_judge_that_raises_in_a_short_run_gets_a_warning(trial):
     outcome = outcome_of(trial(judges="./totals.py:fragile"), depth=4)
 
     assert outcome.result.verdict == "ok"
-    assert "seed 1 has no further short runs, since in short run" in outcome.warning
+    assert "seed 1 skips its remaining short runs after an error in short run" in outcome.warning
 
 
 def test_a_protocol_that_decides_once_counts_by_all_its_runs(trial):

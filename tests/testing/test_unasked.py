@@ -169,7 +169,7 @@ def test_an_expected_failure_passes_and_each_call_takes_one(virtual):
     virtual.tell(shop, Sell(item="milk"))
 
     assert virtual.expect_failure(LookupError, shop) == "shop: KeyError: 'milk'"
-    with pytest.raises(AssertionError, match="no failure KeyError that nobody asked for"):
+    with pytest.raises(AssertionError, match="the failure KeyError did not occur outside of an ask"):
         virtual.expect_failure(KeyError)
 
 

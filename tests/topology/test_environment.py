@@ -119,7 +119,9 @@ def test_only_a_node_that_is_alone_in_its_process_has_an_environment() -> None:
     [found] = mistakes(nodes + "processes: {p: {nodes: [a/1, b]}}")
     together = load(nodes + "processes: {p: {nodes: [a]}}")
 
-    assert found.startswith("3: nodes.a.env: a process has one environment, and a shares process 'p' with b; write")
+    assert found.startswith(
+        "3: nodes.a.env: a cannot have its own environment variables, because it shares process 'p' with b; set"
+    )
     assert environments(together) == {"p": {"A": "1"}, "b": {}}
     assert environments(with_replicas(together, {"a": 3}))["a/2"] == {"A": "1"}
 

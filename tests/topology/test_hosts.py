@@ -212,7 +212,7 @@ def test_a_host_listens_at_one_address_to_which_nat_can_lead(folder: Path, liste
         ),
         (
             "{address: b, ports: 5000..5004}",
-            "t.yaml:4:26: hosts.b.ports: 3 processes run here, with 2 ports each: expected 6, found 5",
+            "t.yaml:4:26: hosts.b.ports: 3 processes on this host need 6 ports (2 each), but the range has only 5",
         ),
         (
             "{address: b, ssh: -oProxyCommand=x}",

@@ -227,6 +227,6 @@ def test_a_link_is_followed_through_who_passes_messages_on(
 
     if says:
         why = "./actors_here.py:Caller does not handle Greet, which this link sends; it handles nothing"
-        assert refusal(folder, links) == [f"{says} passes on to deaf, and {why}"]
+        assert refusal(folder, links) == [f"{says} forwards messages to deaf, but {why}"]
     else:
         assert links_of_caller(folder, links)["greeter"] == ("good",)

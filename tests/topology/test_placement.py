@@ -119,13 +119,18 @@ def test_a_process_may_have_the_name_of_an_actor_that_lives_in_it(folder: Path) 
         (
             "processes: {front: {nodes: [back]}}",
             (
-                "t.yaml:6:13: processes.front: the actor of this name is in a process of its own; "
+                "t.yaml:6:13: processes.front: this process has the same name as an actor that runs in a process of its own;"
+                " "
+                ""
                 "give this process another name"
             ),
         ),
         (
             "processes: {a: {nodes: [front]}, front: {nodes: [back]}}",
-            "t.yaml:6:34: processes.front: the actor of this name is in process 'a'; give this process another name",
+            (
+                "t.yaml:6:34: processes.front: this process has the same name as an actor that runs in process 'a'; "
+                "give this process another name"
+            ),
         ),
         (
             "processes: {a: {nodes: [front], transport: udp}}",
@@ -152,7 +157,7 @@ def test_there_are_at_most_a_thousand_processes_but_more_actors(folder: Path) ->
     nodes = NODES.replace("replicas: 3", "replicas: 1000")
     (folder / "t.yaml").write_text(nodes)
 
-    with pytest.raises(TopologyError, match="1002 processes are more than 1000; put some together"):
+    with pytest.raises(TopologyError, match="1002 processes, but the limit is 1000; let some nodes"):
         read.load(Path("t.yaml"))
     assert len(read.load(Path("t.yaml"), inline=True).processes[0].instances) == 1_002
 

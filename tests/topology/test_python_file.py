@@ -102,7 +102,7 @@ def test_keys_decide_between_two_nodes_and_an_entity_may_link_to_its_own_node() 
 
 @pytest.mark.platform
 def test_a_link_to_a_class_that_has_become_keyed_says_what_to_write() -> None:
-    assert "cart is keyed, and this link has no key; write `counter: Keyed[Add]`" in refusal(
+    assert "cart is keyed, but this link is not declared as Keyed; write `counter: Keyed[Add]`" in refusal(
         FRONT + CART + "del Counter\n"
     )
 
@@ -166,7 +166,7 @@ def test_a_restart_names_the_classes_that_it_does_not_start(capsys: pytest.Captu
     assert capsys.readouterr().err == ""
 
     warn_of_new_classes(load(FRONT, "till.py:Counter"))
-    assert "till.py also has front, and a restart starts no new node" in capsys.readouterr().err
+    assert "till.py now also defines front, but a restart starts no new node" in capsys.readouterr().err
 
 
 def test_a_workload_is_no_node_and_is_judged() -> None:

@@ -46,7 +46,7 @@ def test_a_wrong_exporter_stops_a_topology_that_names_it_and_only_warns_of_one_i
     monkeypatch.setenv(EXPORTERS, "no package")
     assert "To install" not in telemetry.span_export(assignment())
     monkeypatch.setattr(telemetry, "installed_version", lambda _library: None)
-    assert "no spans without the extra otel" in telemetry.span_export(assignment())
+    assert "spans needs the extra `otel`" in telemetry.span_export(assignment())
 
 
 @pytest.mark.parametrize(

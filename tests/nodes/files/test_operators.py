@@ -393,7 +393,7 @@ def test_a_setting_beyond_its_limit_is_refused_with_its_line(node: str, setting:
     [
         ("metadata", "copies: 8", "no file can be stored"),
         ("metadata", "copies: 3, balance_rate: 1MiB", "`balance_rate` has no effect"),
-        ("metadata", "lease: 1s", "after which clients renew"),
+        ("metadata", "lease: 1s", "at which clients renew"),
         ("metadata", "survey_every: 1ms", "keeps the servers busy"),
         ("store", "capacity: 10", "write it with a unit"),
         ("store", "capacity: 64MiB, segment_size: 32MiB", "at most 1MiB"),

@@ -48,7 +48,7 @@ def space(*servers: ServerSpace, copies: int = 2) -> Space:
             [server("a", room=0), server("b", room=MIB // 2)],
             "the other servers have too little free space: add a file server with",
         ),
-        ([server("a", "x"), server("b", "x")], "it is the last server in zone z, and copies stay in different zones"),
+        ([server("a", "x"), server("b", "x")], "it is the last server in zone z, and the copies of a file must be"),
         ([server("a", "x"), server("b", "y")], ""),
         ([server("a", "x"), server("b", "z")], ""),
     ],

@@ -158,7 +158,7 @@ def test_damaged_bodies_raise_only_errors_for_the_caller():
 @pytest.mark.parametrize(
     ("settings", "said"),
     [
-        ({"expose": []}, "serves only what is named"),
+        ({"expose": []}, "serves only the messages that"),
         ({"expose": ["greeter"]}, 'write "greeter.*"'),
         ({"expose": ["greter.*"]}, "Did you mean 'greeter'?"),
         ({"listen": "8000"}, "expected an address"),

@@ -178,7 +178,11 @@ def test_the_leader_of_the_highest_ballot_is_asked_to_resign_until_another_leads
     [
         ("ab", "a", "no proposer was asked; leave out -n to see the whole group"),
         ("abp", "ap", "no proposer answers; start one of p"),
-        ("abpq", "aq", "no quorum of the acceptors can be reached without a, or an election is in progress"),
+        (
+            "abpq",
+            "aq",
+            "either too few acceptors are reachable for a quorum (no answer from a), or an election is in progress",
+        ),
         ("abpq", "q", "no proposer has the promises of a quorum of the acceptors yet"),
     ],
 )

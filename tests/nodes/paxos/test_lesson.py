@@ -131,7 +131,7 @@ def test_users_who_are_told_of_two_values_were_deceived() -> None:
         (
             "[alice, bob]}",
             "[alice, bob]}\n    settings: {phase2: 3}",
-            "25:24: nodes.learner.settings.phase2: expected the same as 'alice' has, 0, found 3",
+            "25:24: nodes.learner.settings.phase2: expected 0 (the same value as in 'alice'), found 3",
         ),
         (
             "{acceptors: acceptor, proposers",

@@ -75,7 +75,7 @@ def findings(text: str, changes: dict[str, str]) -> list[str]:
         (LESSON, {"P}": "patience: 1ms, pace: 8ms}", "A}": "pace: 5ms}"}, ["no ballot ends in less than 9ms"]),
         (LESSON, {"P}": "patience: 1ms, pace: 6ms}", "A}": "pace: 5000001ns}"}, ["its patience is too short"]),
         (LESSON, {"P}": "patience: 999999ns}"}, ["p.settings.patience: expected at least 1ms"]),
-        (LESSON, {"P}": "phase1: 1}"}, ["l.settings.phase1: expected the same as 'p' has, 1, found 0"]),
+        (LESSON, {"P}": "phase1: 1}"}, ["l.settings.phase1: expected 1 (the same value as in 'p'), found 0"]),
         (LESSON, {"[a]": "[]"}, ["p.links.acceptors: expected at least one", "expected the same acceptors as 'p'"]),
     ],
     ids=lambda value: "" if isinstance(value, str | list) else " ".join(value.values()),

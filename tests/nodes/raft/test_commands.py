@@ -139,7 +139,7 @@ def test_the_status_as_json_names_all_fields(client, call):
     [
         (peer(B), "all peers answer, and none has won"),
         (Refused("has no group yet"), "all peers answer, and none has won"),
-        (DOWN, f"no majority of the peers can be reached without {B}, or"),
+        (DOWN, f"either too few peers are reachable for a majority (no answer from {B}), or"),
     ],
 )
 def test_without_a_leader_the_status_fails_and_says_why(client, call, other, because):

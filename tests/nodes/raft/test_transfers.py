@@ -42,8 +42,8 @@ def test_the_default_successor_is_the_live_voter_with_room_that_has_the_most(
 @pytest.mark.parametrize(
     ("to", "refusal"),
     [
-        (B, f"^{B} {CANNOT_LEAD}, so {A} remains the leader: its disk is full$"),
-        (C, f"^{C} {CANNOT_LEAD}, so {A} remains the leader: it has the log up to entry 0 of 4$"),
+        (B, f"^{A} remains the leader, because {B} {CANNOT_LEAD}: its disk is full$"),
+        (C, f"^{A} remains the leader, because {C} {CANNOT_LEAD}: it has the log up to entry 0 of 4$"),
         (E, f"^{E} is no other voter; the voters are {A}, {B}, {C}, {D}$"),
         ("kv/9", "^kv/9 is no other voter"),
     ],

@@ -177,7 +177,7 @@ OLD, NEW = {"patients": {b"old": b""}}, {"patients": {b"new": b""}}
         ((True,), {}, {}, "", {}, ""),
         ((True,), {}, None, "", {}, "the present state has no list"),
         ((True,), OLD, None, "other", OLD, "has started from an empty state"),
-        ((True,), None, NEW, "same", NEW, "are not known: it is damaged"),
+        ((True,), None, NEW, "same", NEW, "may come back: it is damaged"),
         ((True,), None, None, "same", None, "nothing was restored: it is damaged"),
         ((True,), OLD | {"gone": {}}, None, "same", OLD | {"gone": {}}, ""),
         ((False,), OLD, None, "same", {}, "has no `list_purges: true`"),

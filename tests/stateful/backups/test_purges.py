@@ -66,7 +66,7 @@ async def test_later_purges_are_repeated_also_by_a_second_restore_and_earlier_on
         said = await command(operator, "restore", "first", PATIENTS, LISTED, yes=True)
 
         assert "patients: 1 entity was purged again" in said
-        assert "are back; change and purge them again: patients:cornelia" in said
+        assert "change these entities and purge them again: patients:cornelia" in said
         assert files_with(operator.home.folder, b"adalbert") == []
     await operator.up(PATIENTS, **LISTED)
     assert await keys(operator) == ["berenike", "cornelia"]
@@ -104,7 +104,7 @@ async def test_restore_names_the_nodes_whose_list_is_lost_or_ends(operator: Oper
     await operator.client.erase("patients:adalbert", purge=True)
     await command(operator, "save", "late", nodes, LISTED)
 
-    assert "the backup has no patients, whose list" in await command(
+    assert "deletes the list of purges of patients" in await command(
         operator, "restore", "early", nodes, LISTED, yes=True
     )
     assert "was found for patients, so" in await command(operator, "restore", "late", nodes, LISTED, yes=True)

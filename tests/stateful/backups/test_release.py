@@ -150,5 +150,5 @@ def test_a_list_counts_all_work_shows_some_of_each_node_and_fails_if_a_node_does
 
     out, err = capsys.readouterr()
     assert ([line.split()[0] for line in out.splitlines()[1:]], codes) == (["one", "one", "two", "two", "6"], [1])
-    assert "lacks work of away" in err
+    assert "cannot list all the waiting work of away" in err
     assert "--json lists all" in err

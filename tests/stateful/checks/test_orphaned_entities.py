@@ -40,10 +40,10 @@ def test_up_warns_of_entities_that_are_out_of_reach_and_the_old_class_finds_them
             return done.err
 
         assert running.zactor("ask orders:old Add --timeout 60s") == "1"
-        assert "orders:old: a keyed actor stored it" in up(WORKFLOW)
+        assert "orders:old: a keyed actor stored this entity" in up(WORKFLOW)
         assert running.zactor("ask orders:new Add --timeout 60s") == "7"
         running.zactor("down")
 
-        assert "orders:old: a keyed actor stored it" in up(WORKFLOW, "--dry-run")
-        assert "orders:new: it is a run" in up(ACTOR)
+        assert "orders:old: a keyed actor stored this entity" in up(WORKFLOW, "--dry-run")
+        assert "orders:new: this entity is a workflow run" in up(ACTOR)
         assert running.zactor("ask orders:old Add --timeout 60s") == "2"

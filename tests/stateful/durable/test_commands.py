@@ -178,7 +178,9 @@ def test_the_timers_of_the_code_are_listed_and_only_consent_removes_those_of_one
     listed = sorted((row["address"], row["message"], row.get("every", "")) for row in rows)
     assert listed == [(address, *timer) for address in addresses for timer in own]
 
-    said = state(f"timers {node} --remove Ring --yes --json", f"* {len(addresses)} stay, since `on_start` declares *")
+    said = state(
+        f"timers {node} --remove Ring --yes --json", f"* {len(addresses)} of the timers, because `on_start` declares *"
+    )
     virtual.run(15)
 
     assert json.loads(said)["removed"] == 2 * len(addresses)
@@ -253,7 +255,12 @@ PARKED = {"bell:1": "bells:a", "bell:2": "clock", "bell:3": "bells:a:b", "bells#
         ("jobs", (), "", ""),
         ("bell", (2,), "bell:1 bell:3 tills/0:5", "bell:2 stays parked: no"),
         ("bell", (2, 3), "bell:1 tills/0:5", "bell:2 stays parked: no; in all 2 stay parked"),
-        ("clock", ("jobs#0",), "bell:2", "messages that jobs has parked may be left, since it does not answer: late"),
+        (
+            "clock",
+            ("jobs#0",),
+            "bell:2",
+            "jobs does not answer, so any messages that it has parked were not retried: late",
+        ),
         ("off", (), "", "off is stopped; start it first: zactor start off"),
         ("nobody", (), "", "no instance nobody"),
     ],

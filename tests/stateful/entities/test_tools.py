@@ -309,7 +309,7 @@ def test_restart_tries_new_code_on_stored_entities_first(shop: Served, client: C
     try:
         for line in ("restart carts", "up -d served.yaml --yes"):
             error = shop.place.shell(forking(f"zactor {line}")).err
-            assert "nothing was changed: the code of carts cannot take the state of carts:fragile" in error
+            assert "nothing was changed: the code of carts cannot load the stored state of carts:fragile" in error
             assert "it broke" in error
     finally:
         file.write_text(FILE.read_text())

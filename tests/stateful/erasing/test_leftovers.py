@@ -39,7 +39,7 @@ def test_a_told_message_is_named_and_not_lost(simulated):
     simulated.kill("post", stay=True)
     simulated.ask(ADDRESS, Leave(tells="post"))
 
-    with pytest.raises(PurgeIncomplete, match="may have 1 of the messages that they sent"):
+    with pytest.raises(PurgeIncomplete, match="may still hold 1 of the messages"):
         simulated.erase(ADDRESS, purge=True)
 
     assert files_with(simulated, VALUE)

@@ -195,7 +195,7 @@ def test_a_purge_of_former_values_names_a_parked_message_and_keeps_it(simulated)
     simulated.ask("post", Pass(to=f"people:{KEY}", address=f"{VALUE}!"))
     simulated.until(lambda: simulated.logged("message_set_aside"), 5)
 
-    with pytest.raises(PurgeIncomplete, match="has parked 1 messages for them"):
+    with pytest.raises(PurgeIncomplete, match="has parked 1 messages for these"):
         simulated.purge_former_values(f"people:{KEY}")
 
     assert files_with(simulated, VALUE)

@@ -119,7 +119,7 @@ def test_a_copy_that_is_away_is_named_and_purges_when_it_returns(shop: Served, c
     done = shop.place.run("zactor state erase people:Numbat --purge --yes")
 
     assert (done.code, done.out.splitlines()[0]) == (1, "people:Numbat: erased")
-    assert "people/2 is away, and purges when it returns" in done.err
+    assert "people/2 is away; it will purge its data" in done.err
     assert {"people/2/" in path for path in grep(shop, "Numbat")} == {True}
     shop.zactor("start people/2")
     eventually(lambda: not grep(shop, "Numbat"))
@@ -159,7 +159,7 @@ def test_a_purge_names_the_messages_that_an_entity_has_told_and_loses_none(shop:
     shop.zactor("stop post")
     client.ask("people:Dingo", Leave(tells="post"), PATIENCE_S)
 
-    with pytest.raises(PurgeIncomplete, match="may have 1 of the messages that they sent"):
+    with pytest.raises(PurgeIncomplete, match="may still hold 1 of the messages"):
         client.erase("people:Dingo", purge=True)
 
     shop.zactor("start post")

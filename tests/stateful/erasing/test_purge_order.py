@@ -102,10 +102,10 @@ def test_a_purge_waits_for_the_last_messages_and_steps(what):
 @pytest.mark.parametrize(
     ("name", "answer", "text"),
     [
-        ("CountLeftovers", left(told=1), "may have 1 of the messages that they sent"),
-        ("CountLeftovers", left(steps=1), "has 1 of their steps"),
-        ("CountLeftovers", left(parked=1), "has parked 1 messages that they sent"),
-        ("CountLeftovers", left(parked_for=1), "has parked 1 messages for them"),
+        ("CountLeftovers", left(told=1), "may still hold 1 of the messages"),
+        ("CountLeftovers", left(steps=1), "has not finished 1 of the steps"),
+        ("CountLeftovers", left(parked=1), "has parked 1 messages that these entities sent"),
+        ("CountLeftovers", left(parked_for=1), "has parked 1 messages for these"),
         ("CountLeftovers", left(older_processes=("a/1",)), "a/1 runs an older zactor"),
         ("PurgeFormerValues", Unhandled("no"), "the leader of shard . of a runs an older zactor"),
         ("CheckPurge", PurgeProgress(waits=("it lags",)), "a/0: it lags; the purge goes on"),

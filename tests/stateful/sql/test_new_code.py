@@ -37,7 +37,9 @@ IMPORTS = """import dataclasses, enum, functools
 from tests.stateful.sql.records import Put
 from zactor import Actor, Table, field, on
 """
-OUTDATED = "2 of 3 entities of t still need a default or an upgrade, and have NULL there; run: zactor state upgrade t"
+OUTDATED = (
+    "2 of 3 entities of t still need a default or an upgrade, so missing values are NULL; run: zactor state upgrade t"
+)
 VERSION = "keyed=True):", "keyed=True, version=2):\n    def upgrade(self, version):\n        {}\n"
 HELPER = "class Box", "def convert(box, *_):\n    box.euros *= 100\n\nclass Box"
 

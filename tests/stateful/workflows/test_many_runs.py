@@ -207,7 +207,7 @@ def test_a_filter_sees_the_whole_error_or_says_that_it_is_cut(jobs, capsys, retr
 
     said = capsys.readouterr()
     assert said.out == "jobs:x-long\n"
-    assert "--error may have missed runs of jobs: 1 have errors that are cut" in said.err
+    assert "--error may have missed runs of jobs: for 1 of the runs, only a part" in said.err
 
 
 def test_an_error_that_0_4_has_cut_is_no_sure_miss():

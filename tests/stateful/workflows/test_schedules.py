@@ -159,7 +159,7 @@ def test_the_entry_of_a_schedule_follows_its_slot_to_new_shards():
         ({"nightly": Schedule(Cron("@daily"), Due(round="one"))}, "round"),
         ({"nightly": Schedule(Cron("@daily"), WrongDue())}, "due has the wrong type"),
         ({"nightly": [Schedule(Cron("@daily"), Due())]}, "put each in an attribute of its own"),
-        ({"nightly": Schedule(Cron("@daily"), Due()), "__annotations__": {"nightly": Schedule}}, "make it a setting"),
+        ({"nightly": Schedule(Cron("@daily"), Due()), "__annotations__": {"nightly": Schedule}}, "schedule a setting"),
         (
             {"a": DAILY, "b": DAILY, "nightly": Schedule(DAILY, Due()), "__annotations__": {"a": Cron, "b": Cron}},
             "the settings a and b share its Cron",

@@ -652,7 +652,9 @@ async def test_a_mount_that_ends_names_what_it_loses(m):
     await m.a.close()
 
     assert await m.stored() == {"f": b"old"}
-    assert m.said == [f"{path} was still open, and its changes are not stored" for path in ("/f", "/reserved")]
+    assert m.said == [
+        f"{path} was still open when the mount ended, so its unsaved changes are lost" for path in ("/f", "/reserved")
+    ]
     assert list(m.folder.iterdir()) == []
 
 
