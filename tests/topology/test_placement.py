@@ -119,10 +119,8 @@ def test_a_process_may_have_the_name_of_an_actor_that_lives_in_it(folder: Path) 
         (
             "processes: {front: {nodes: [back]}}",
             (
-                "t.yaml:6:13: processes.front: this process has the same name as an actor that runs in a process of its own;"
-                " "
-                ""
-                "give this process another name"
+                "t.yaml:6:13: processes.front: this process has the same name as an actor that runs in a process "
+                "of its own; give this process another name"
             ),
         ),
         (
