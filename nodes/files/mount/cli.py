@@ -69,8 +69,7 @@ def mount(
     point.check()
     raise_limit()
     calm_allocator()
-    is_read_only = isinstance(home, KeyHome) and home.only_reads
-    options = MountOptions(cache_s, allow_other, local_locks, is_read_only, has_shared_mappings=not no_shared_mmap)
+    options = MountOptions(cache_s, allow_other, local_locks, has_shared_mappings=not no_shared_mmap)
 
     async def serve() -> int:
         caught: list[int] = []
@@ -87,7 +86,8 @@ def mount(
                 point,
                 drafts,
                 name=home.name,
-                options=options,
+                # The rights of a key are known only now that the client has connected.
+                options=options._replace(is_read_only=isinstance(home, KeyHome) and home.only_reads),
                 on_mounted=lambda: typer.echo(f"{home.name}: mounted on {point.folder}"),
                 stopping=stopping,
             )

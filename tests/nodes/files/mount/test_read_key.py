@@ -8,7 +8,7 @@ import pytest
 
 from tests.nodes.files.mount.test_mounted import run_story
 
-pytestmark = [pytest.mark.live, pytest.mark.linux, pytest.mark.extra]
+pytestmark = [pytest.mark.live, pytest.mark.linux, pytest.mark.costly]
 
 READING = r"""
 zactor down
