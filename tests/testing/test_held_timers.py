@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Cron, Message, method, on
 from zactor.testing import Simulated
 
@@ -161,7 +162,7 @@ def test_a_timer_of_the_calendar_is_held_only_when_it_is_due(simulated: Simulate
     assert simulated.actor(chime).beats == 1
 
 
-class Reminder(Actor, durable=True):
+class Reminder(Actor, durable=HAS_PLATFORM):
     fired: int = 0
 
     @method

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Message, Ref, method, on
 from zactor.errors import UserError
 from zactor.judges import Operation, Verdict
@@ -64,7 +65,7 @@ class DrainedTank(Tank):
         self.level = 0 if self.level < 100 else self.level
 
 
-class DurableTank(Actor, durable=True):
+class DurableTank(Actor, durable=HAS_PLATFORM):
     level: int = 0
 
     @method
