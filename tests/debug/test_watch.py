@@ -385,7 +385,7 @@ def test_other_code_shows_its_changes_up_to_the_difference(till, replay, monkeyp
     [
         (["--changes", "paymets"], 2, "a never had the attribute paymets. Did you mean payments?"),
         (["--stop-when", "self.paymets"], 1, "the actor has no attribute paymets. Did you mean payments?"),
-        (["--stop-when", "self.payments > 2 and self.acounts"], 1, "at times: the actor has no attribute acounts. Did"),
+        (["--stop-when", "self.payments > 2 and self.acounts"], 1, "as false: the actor has no attribute acounts. Did"),
         (["--stop-when", "self.payments > 2 and self.accounts['eve']"], 1, "which counts as false: KeyError: 'eve'"),
         (["--stop-when", "payments"], 1, "write self.NAME or old.NAME"),
         (["--stop-when", "self.lock.locked()"], 1, "lock cannot be tracked"),

@@ -43,7 +43,7 @@ def test_without_proposers_nobody_blames_the_acceptors(stage: Simulated) -> None
 def test_without_acceptors_nobody_blames_the_proposers(stage: Simulated) -> None:
     found = statuses(stage, [*ACCEPTORS, *PROPOSERS], stopped=ACCEPTORS[1:])
 
-    assert "without acceptor/1, acceptor/2" in why_nobody_leads(found, PROPOSERS, ACCEPTORS)
+    assert "no answer from acceptor/1, acceptor/2" in why_nobody_leads(found, PROPOSERS, ACCEPTORS)
     assert "no majority of acceptor/0" in dict(found)["acceptor/0"].trouble
 
 

@@ -189,7 +189,7 @@ ROWS = {
         Case(
             LINE,
             ("qty", "quantity"),
-            "another value as argument 1(?s:.*)`was`",
+            "another value as argument 1(?s:.*)`was=`",
             ("quantity: int = 1", 'quantity: int = field(was="qty", default=1)'),
         ),
     ],

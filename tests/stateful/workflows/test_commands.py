@@ -50,7 +50,7 @@ def test_a_run_is_started_found_and_cancelled(shop):
         "trips:1: running, waits for `book` at trips.py:"
     )
     assert json.loads(shop.zactor("workflow start trips:1 Plan city=oslo --json"))["status"] == "running"
-    assert "it goes on" in fails(shop, "workflow result trips:1 --timeout 2s", 124)
+    assert "keeps running" in fails(shop, "workflow result trips:1 --timeout 2s", 124)
     shop.zactor("send trips:1 Go")
     assert shop.zactor("workflow result trips:1") == "rome"
     waiting(shop, 2)

@@ -43,7 +43,7 @@ def client(shop):
 def test_a_client_starts_finds_signals_and_cancels_runs_across_a_kill(shop, client):
     for key in "abc":
         assert client.start(f"jobs:{key}", Job(), PATIENCE_S).status == "running"
-    with pytest.raises(AskTimeout, match="it goes on"):
+    with pytest.raises(AskTimeout, match="keeps running"):
         client.result("jobs:a", 0.3)
     shop.zactor("kill jobs")
     client.ask("jobs:a", Proceed(), PATIENCE_S)
@@ -159,7 +159,7 @@ def test_a_key_file_has_the_same_calls():
         running.zactor("key new app --node jobs --may ask")
         with Client(running.place.folder / "app.key") as program:
             program.start("jobs:keyed", Job(), PATIENCE_S)
-            with pytest.raises(AskTimeout, match="it goes on"):
+            with pytest.raises(AskTimeout, match="keeps running"):
                 program.result("jobs:keyed", 0.5)
             program.ask("jobs:keyed", Proceed())
             assert program.status("jobs:keyed").status in ("running", "done")
