@@ -181,7 +181,11 @@ class Relay:
             await asyncio.Future()  # the other side learns of no end either
         writer.close()
 
-    def close(self) -> None:
+    async def aclose(self) -> None:
+        # asyncio fails to set up a connection that it has accepted just before its server is closed.
+        for server in self._servers:
+            asyncio.get_running_loop().remove_reader(server.sockets[0])
+        await asyncio.sleep(PAUSE_S)
         for server in self._servers:
             server.close()
 
@@ -224,8 +228,7 @@ async def pair_of(name: str, curve: str = "") -> AsyncIterator[Pair]:
     finally:
         await pair.near.close()
         await pair.far.close()
-        pair.relay.close()
-        await asyncio.sleep(PAUSE_S)  # the relay takes the connections that it has just accepted
+        await pair.relay.aclose()
 
 
 @pytest.mark.live

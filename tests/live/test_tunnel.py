@@ -7,7 +7,7 @@ import os
 import random
 import socket
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import ExitStack, aclosing, asynccontextmanager, closing
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -115,16 +115,16 @@ async def test_a_piece_may_take_longer_than_the_silence_and_a_cut_still_ends_the
     monkeypatch.setattr(tunnels, "FIRST_BYTES", 0)
     monkeypatch.setattr("tests.live.test_liveness.PIECE_BYTES", 1000)
     monkeypatch.setattr("tests.live.test_liveness.PAUSE_S", 0.05)  # so the content takes 5 s
-    relay = ends.stack.enter_context(closing(Relay()))
-    ends.call(ends.secret, b"slow", await relay.before(ends.exchange.address))
-    source, sink = (await ends.stream(b"large", b"slow"))[::direction]
-    content = random.Random(1).randbytes(100_000)
+    async with aclosing(Relay()) as relay:
+        ends.call(ends.secret, b"slow", await relay.before(ends.exchange.address))
+        source, sink = (await ends.stream(b"large", b"slow"))[::direction]
+        content = random.Random(1).randbytes(100_000)
 
-    assert (await asyncio.gather(send(source, content), all_of(sink)))[1] == content
+        assert (await asyncio.gather(send(source, content), all_of(sink)))[1] == content
 
-    idle = await ends.stream(b"idle", b"slow")
-    relay.is_cut = True
-    assert [await all_of(end) for end in idle] == [b"", b""]
+        idle = await ends.stream(b"idle", b"slow")
+        relay.is_cut = True
+        assert [await all_of(end) for end in idle] == [b"", b""]
 
 
 @pytest.mark.parametrize(("event", "looks"), [("trickle", 77), ("silence", 4), ("another connection", 4)])
