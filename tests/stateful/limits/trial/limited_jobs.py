@@ -29,6 +29,7 @@ from zactor import (
 )
 from zactor.stateful.durable.export import pieces_of
 from zactor.stateful.durable.messages import GetCopy
+from zactor.stateful.limits.holder import SAMPLES_ENOUGH, PermitHolder
 from zactor.stateful.limits.ledger import LedgerHolder
 from zactor.stateful.limits.messages import GetLimitPause, PauseLimit, ResumeLimit
 from zactor.stateful.limits.process import permits_of
@@ -41,8 +42,8 @@ INTERVAL_NS = SECOND_NS // 4
 INTERVAL_EACH_NS = SECOND_NS // 2
 """The numbers of the limit in limits-trial.yaml."""
 
-LATE_NS = INTERVAL_NS // 2
-"""A start may be a quarter of an interval late, by a clock that is known within another quarter."""
+TOLERANCE_NS = INTERVAL_NS // 4
+"""A start may be so late, by a clock that is known within as much. If all exchanges are slow, it is known less well."""
 
 PAUSED_KEYS = (None, "a")
 """The limit key that each of the first clients pauses. None is the whole limit."""
@@ -231,6 +232,7 @@ class _Call(NamedTuple):
     began_ns: int
     ends_ns: int
     world: Any
+    late_ns_max: int
 
 
 class AttemptsKeepTheLimit:
@@ -244,6 +246,7 @@ class AttemptsKeepTheLimit:
         self._world: Any = None  # in which the limit last worked
         self._ahead_ns = 0  # of the wall clock of that world
         self._counted_from_ns = 0
+        self._doubts_ns: dict[tuple[PermitHolder, int], int] = {}  # by holder and ticket
         begun.clear()
         paused.clear()
 
@@ -252,19 +255,36 @@ class AttemptsKeepTheLimit:
         for actor in actors.values():
             if isinstance(actor, StepLimiter) and (limit := actor._cell.durable.shown_actor()) is not None:
                 self._note_move(limit.clock_offset_ns, actor._cell.kernel.world)
+        if not actors:
+            return None
+        world: Any = next(iter(actors.values()))._cell.kernel.world
+        late_ns_max = TOLERANCE_NS + self._doubt_ns(world)
         while begun:
             tenant, takes_s = begun.pop(0)
             if operator := paused.get(None) or paused.get(tenant):
                 return f"an attempt of the key {tenant} has begun in the pause of {operator}"
-            world: Any = next(iter(actors.values()))._cell.kernel.world
             now_ns = world.sim.now_ns
-            self._calls.append(_Call(tenant, now_ns, now_ns + int(takes_s * SECOND_NS), world))
+            self._calls.append(_Call(tenant, now_ns, now_ns + int(takes_s * SECOND_NS), world, late_ns_max))
             if found := _excess(self._calls, AT_ONCE, INTERVAL_NS, self._counted_from_ns):
                 return found
             own = [each for each in self._calls if each.tenant == tenant]
             if found := _excess(own, AT_ONCE_EACH, INTERVAL_EACH_NS, self._counted_from_ns):
                 return f"{found}, for the key {tenant}"
         return None
+
+    def _doubt_ns(self, world: Any) -> int:
+        """Return how well a process knew the limit's clock when it got its present permits.
+
+        The manual allows one round trip and one disk write, so the fastest recent exchange bounds the result.
+        """
+        doubts_ns = [TOLERANCE_NS]
+        for node in getattr(world.kernel, "node_permits", {}).values():
+            for holder in node.holders.values():
+                spans_ns = [each.highest_ns - each.lowest_ns for each in holder._clock._samples]
+                doubt_ns = min(holder._clock._error_ns, *spans_ns) if len(spans_ns) >= SAMPLES_ENOUGH else 0
+                for ticket in (*holder._granted, *holder._running):
+                    doubts_ns.append(self._doubts_ns.setdefault((holder, ticket), doubt_ns))
+        return max(doubts_ns)
 
     def _note_move(self, clock_offset_ns: int, world: Any) -> None:
         """Allow the manual's exception: a limit has moved to a computer whose clock is over 5 s ahead."""
@@ -285,7 +305,7 @@ def _excess(calls: list[_Call], at_once: int, interval_ns: int, counted_from_ns:
     for gaps, earlier in enumerate(reversed(calls)):
         if earlier.began_ns < counted_from_ns:
             break
-        if now_ns - earlier.began_ns < gaps * interval_ns - LATE_NS:
+        if now_ns - earlier.began_ns < gaps * interval_ns - earlier.late_ns_max:
             return f"{gaps + 1} attempts began within {(now_ns - earlier.began_ns) / 1e6:.0f} ms"
     return ""
 
