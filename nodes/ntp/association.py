@@ -17,7 +17,7 @@ from typing import Literal
 from zactor.clocks.bounds import Exchange, shortest
 from zactor.clocks.clock import STEP_NS
 from zactor.clocks.estimator import Estimator
-from zactor.clocks.leaps import DELETE, INSERT, LeapSecond, end_of_day, ends_month
+from zactor.clocks.leaps import DELETE, INSERT, LEAPS_NS, LeapSecond, end_of_day, ends_month
 from zactor.clocks.status import SourceStatus, Stamps
 
 from .clockfilter import ClockFilter
@@ -182,6 +182,9 @@ class Association:
             self.poll = self._poll_min
         elif self.missed > REACH_POLLS:  # 13.2: back off from an unreachable server
             self.poll = min(self._poll_max, self.poll + 1)
+        return self._begin_burst(now_ns)
+
+    def _begin_burst(self, now_ns: int) -> Request:
         self._burst = []
         self._interleaved = []
         self._burst_distance_ns = 0
@@ -216,11 +219,14 @@ class Association:
             self._open_request.t1 = t1
 
     # --- responses
-    def on_response(self, response: Response, t4: int, near_ns: int, *, asks_us: bool = False) -> Request | str:
+    def on_response(
+        self, response: Response, t4: int, near_ns: int, *, asks_us: bool = False, knows_leap: bool = False
+    ) -> Request | str:
         """Handle a response that arrived at `t4`. Return the next request of the burst, or else the poll's result.
 
         The result is that of `Estimator.add`, which is usually "", or the reason why the response is refused. `near_ns`
         is the approximate time, which gives timestamps their era. `asks_us` says that the server polls this client.
+        `knows_leap` says that the client has a timer for a leap second, which will discard the measurements.
         """
         request = self._open_request
         if request is None:
@@ -239,6 +245,11 @@ class Association:
 
         t2 = to_ns(response.receive, near_ns)
         t3 = to_ns(response.transmit, near_ns)
+        if not knows_leap and self._has_leapt(response, t2):
+            self.forget()  # the earlier bounds would stay, since they lie within the server's widened bounds
+            self.last = response
+            if self._burst:
+                return self._begin_burst(t4)
         if is_interleaved:  # t3 is when the previous response left
             self._interleaved.append(self._burst[-1]._replace(t3=t3))  # a first request never asks for this mode
         self._burst.append(Exchange(request.t1, t2, t3, t4))
@@ -274,6 +285,13 @@ class Association:
         if _distance_ns(response) > DISTANCE_NS_MAX:
             return "distance"
         return ""
+
+    def _has_leapt(self, response: Response, time_ns: int) -> bool:
+        """Return whether the server has passed the leap second of its last response. `time_ns` is the server's time."""
+        leap = None if self.last is None else self.announced_leap(time_ns)
+        if leap is None or self._leap_in(response, time_ns) == leap:
+            return False
+        return time_ns + _distance_ns(response) >= leap.day_ns + LEAPS_NS[INSERT]  # earlier, the flag was withdrawn
 
     def _refuse(self, because: str) -> str:
         self.refused[because] += 1
@@ -380,16 +398,18 @@ class Association:
 
         The flag of an external server means the end of the month (7.3), and many servers set it weeks before.
         """
-        last = self.last
-        assert last is not None
-        disputed = last.precision - PRECISION
+        assert self.last is not None
+        return self._leap_in(self.last, time_ns)
+
+    def _leap_in(self, response: Response, time_ns: int) -> LeapSecond | None:
+        disputed = response.precision - PRECISION
         if not (self.is_near and 0 <= disputed <= INSERT | DELETE):
             disputed = 0
-        if not last.leap and not disputed:
+        if not response.leap and not disputed:
             return None
-        day_ns = end_of_day(to_ns(last.receive, time_ns))
-        if self.is_near or letters(last.reference_id) == ORDERED_LEAP or ends_month(day_ns):
-            return LeapSecond(day_ns, last.leap, disputed)
+        day_ns = end_of_day(to_ns(response.receive, time_ns))
+        if self.is_near or letters(response.reference_id) == ORDERED_LEAP or ends_month(day_ns):
+            return LeapSecond(day_ns, response.leap, disputed)
         return None
 
     def status(self, now_ns: int, time_ns: int) -> SourceStatus:

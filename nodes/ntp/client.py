@@ -333,7 +333,8 @@ class NtpClient(Actor):
         Otherwise log a jump or a kiss-o'-death, select among the servers again, and steer the clock.
         """
         asks_us = source.is_near and self._gateway.is_asked_by(source.name, source.udp)
-        result = source.on_response(response, t4, self.wall_ns(), asks_us=asks_us)
+        knows_leap = self._system.next_leap is not None or self._leap_seconds.is_passing
+        result = source.on_response(response, t4, self.wall_ns(), asks_us=asks_us, knows_leap=knows_leap)
         if isinstance(result, Request):
             self._send(source, result)
             return

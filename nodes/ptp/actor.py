@@ -122,6 +122,7 @@ class PtpClock(Actor):
         self._shell = Shell(self, self.peers)
         self._estimator = Estimator()
         self._estimated_master: PortIdentity | None = None  # the master whose exchanges the estimator has
+        self._measured_leap = 0  # that master's flags of a leap second at the last exchange
         self._servo = PiServo()
         self._round_trip_ns = 0  # of the last exchange
         self._steering: Steering | None = None  # the last accepted estimate of a master's time
@@ -385,6 +386,10 @@ class PtpClock(Actor):
             # Not even the frequency is kept: it was measured against the old master, which may have been fast itself.
             self._estimated_master = parent.source
             self._estimator = Estimator()
+        elif self._measured_leap and not parent.leap and not self._estimator.is_ready:
+            # Only an estimate sets the timer for a leap second, so this one has passed without `_end_leap`.
+            self._estimator = self._estimator.anew()
+        self._measured_leap = parent.leap
         self._round_trip_ns = measurement.exchange.delay_ns
         self._has_progress = True
         if self._leaps.is_near(self._steering, measurement.exchange.t1):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -93,6 +94,31 @@ def test_an_ntp_client_and_its_own_client_follow_the_majority_at_the_end_of_a_mo
 
     assert leaps(simulated, "clock") == leaps(simulated, "leaf") == logged
     assert is_exact(simulated, "clock")
+    assert is_exact(simulated, "leaf")
+
+
+def interrupt_the_start(stage: Simulated, has_measured: Callable[[], Any]) -> None:
+    """Pause the clock `leaf` after its first measurement, until an inserted second has begun. Then check its bounds."""
+    clock = stage.kernel("leaf").clock
+    stage.until(has_measured)
+    assert clock.steering is None
+    stage.pause("leaf", for_s=(MIDNIGHT_NS - stage.now_ns) / 1e9 + 0.1)
+    stage.until(lambda: clock.steering is not None)
+    pass_midnight(stage, Calendar(FIRST, -1), "leaf")
+
+
+@pytest.mark.parametrize("flags", [(0, 1), (1, 1)], ids=["disputed", "agreed"])
+def test_an_ntp_client_that_starts_at_a_leap_second_drops_what_it_measured_before(
+    simulated: Simulated, flags: tuple[int, ...]
+) -> None:
+    for number, flag in enumerate(flags):
+        simulated.add(f"s{number}", OutsideServer, by_s=-1, flag=flag)
+    simulated.add("clock", NtpClient, servers=["s0", "s1"], poll_max="1s", steers=True)
+    simulated.run(9.0)
+    simulated.add("leaf", NtpClient, servers=["clock"], poll_max="1s", steers=True)
+
+    interrupt_the_start(simulated, lambda: any(each.reach for each in simulated.actor("leaf")._sources.values()))
+
     assert is_exact(simulated, "leaf")
 
 
@@ -191,6 +217,23 @@ def test_a_ptp_clock_that_starts_just_after_a_leap_second_knows_that_the_offset_
     pass_midnight(simulated, Calendar(FIRST, -1), "clock", until_s=14)
 
     assert leaps(simulated, "clock") == [-1]
+
+
+def test_a_ptp_clock_that_starts_at_a_leap_second_drops_what_it_measured_before(simulated: Simulated) -> None:
+    rates = {"announce": -2, "sync": -2}
+    simulated.add("master", OutsideMaster, by_s=-1, flag=INSERT, priority1=1, peers=["next"], **rates)
+    simulated.add("next", PtpClock, steers=True, peers=["leaf"], **rates)
+    simulated.add("leaf", PtpClock, slave_only=True, steers=True, peers=["next"], **rates)
+    simulated.kill("leaf", stay=True)
+    simulated.run(5.0)
+    simulated.kill("master", stay=True)
+    simulated.run(3.0)
+    simulated.start("leaf")
+    simulated.run(1.0)
+
+    interrupt_the_start(simulated, lambda: simulated.actor("leaf")._round_trip_ns)
+
+    assert simulated.ask("leaf", Status()).source == "next"
 
 
 @pytest.mark.extra
