@@ -129,6 +129,7 @@ class PtpClock(Actor):
         self._published: Steering | None = None  # the time that the actors of this process read
         self._refusal = ""  # why the master's time is not followed
         self._machine_jumps = MachineJumps()
+        self._announced_ns = 0  # the raw time at which the last `Announce` of a parent came
         self._leaps = PtpLeapSeconds()
         # `_check_progress` sets these, to notice a master that announces itself but finishes no exchange.
         self._checked_ns = 0
@@ -348,6 +349,8 @@ class PtpClock(Actor):
                 parent = core.parent
                 now_ns = self.now_ns()
                 self._do(core.on_announce(message, source, now_ns))
+                if core.parent is not None and core.parent.source == message.source:
+                    self._announced_ns = came_ns
                 self._check_progress(parent, now_ns)
             case Sync():
                 self._do(core.on_sync(message, source, came_ns))
@@ -450,7 +453,7 @@ class PtpClock(Actor):
         self._steering = new
         self._publish(new, is_step=step is not None)
         self._do(self._core.on_calibrated())
-        self._do(self._leaps.schedule(parent, new))
+        self._do(self._leaps.schedule(parent, new, new.raw_ns - self._announced_ns + self._round_trip_ns))
         self._core.leap = self._leaps.flags
         if self._leaps.is_due(new):
             self._begin_leap()

@@ -34,14 +34,15 @@ class PtpLeapSeconds:
         """The flags that the clock announces if it becomes the master before the leap second."""
         return 0 if self.next_leap is None else self.next_leap.flag | self.next_leap.disputed
 
-    def schedule(self, parent: Announce, steering: Steering) -> list[Effect]:
+    def schedule(self, parent: Announce, steering: Steering, age_ns: int) -> list[Effect]:
         """Expect the leap second that the master announces, and return its timer. Call this after each estimate.
 
         A flag in the middle of a month is probably wrong, and so are two flags at once. These only widen the bounds.
+        `age_ns` is the time since the master sent `parent`. A flag from just after midnight is that of the last day.
         """
         self.next_leap = None
         self._margin_ns = MARGIN_INTERVALS * interval_ns(parent.interval)
-        day_ns = end_of_day(steering.time_ns - self._margin_ns)  # just after midnight, the flag is that of the last day
+        day_ns = end_of_day(steering.time_ns - age_ns - self._margin_ns)
         if not parent.leap or day_ns <= self._applied_day_ns:
             return [CancelTimer(LEAP)]
         flag = parent.leap if parent.leap in LEAPS_NS and ends_month(day_ns) else 0

@@ -10,6 +10,7 @@ import pytest
 from nodes.ntp.client import NtpClient
 from nodes.ntp.server import NtpServer
 from nodes.ptp.actor import PtpClock
+from nodes.ptp.messages import Announce, Sync
 from tests.clocks.trials.outside import FIRST, MIDDLE, MIDNIGHT_NS, Calendar, OutsideMaster, OutsideServer, Unplugged
 from tests.support.trials import verdict_of
 from zactor.clocks.leaps import DAY_NS, DELETE, INSERT, LeapSecond, agreed_leap, end_of_day, ends_month
@@ -217,6 +218,24 @@ def test_a_ptp_clock_that_starts_just_after_a_leap_second_knows_that_the_offset_
     pass_midnight(simulated, Calendar(FIRST, -1), "clock", until_s=14)
 
     assert leaps(simulated, "clock") == [-1]
+
+
+@pytest.mark.parametrize("lost_from_s", [0.5, 0.9])
+def test_the_flag_of_an_old_announce_is_for_the_day_on_which_it_came(simulated: Simulated, lost_from_s: float) -> None:
+    class LossyMaster(OutsideMaster):
+        def _do(self, effects: list[Any]) -> None:
+            after_s = (self.clock.machine()[1] - WALL_NS - MIDNIGHT_NS) / 1e9
+            lost = (Sync,) * (after_s < 1.0) + (Announce,) * (lost_from_s < after_s < 1.5)
+            super()._do([each for each in effects if not isinstance(getattr(each, "message", None), lost)])
+
+    simulated.add("master", LossyMaster, by_s=-1, flag=INSERT, late="900ms", **PTP | {"sync": -4})
+    simulated.add("clock", PtpClock, slave_only=True, steers=True, **PTP | {"sync": -4})
+    simulated.until(lambda: simulated.kernel("clock").clock.steering is not None, within=20.0)
+
+    pass_midnight(simulated, Calendar(FIRST, -1), "clock")
+
+    assert leaps(simulated, "clock") == [-1]
+    assert is_exact(simulated, "clock")
 
 
 def test_a_ptp_clock_that_starts_at_a_leap_second_drops_what_it_measured_before(simulated: Simulated) -> None:
