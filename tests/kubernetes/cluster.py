@@ -55,6 +55,9 @@ def missing() -> str:
     """Return why there can be no cluster here, or ""."""
     if os.geteuid() != 0 or not (CGROUPS / "memory").is_dir():
         return "a cluster takes root and cgroup v1"
+    for path in (__file__, *map(shutil.which, " ".join(NEEDED.values()).split())):
+        if path and Path(path).resolve().parts[1] in ("run", "var"):
+            return f"move {path} out of /run and /var, because the cluster has its own folders there"
     return "; ".join(mend for mend, names in NEEDED.items() if not all(map(shutil.which, names.split())))
 
 
