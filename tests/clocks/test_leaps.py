@@ -225,8 +225,8 @@ def test_the_flag_of_an_old_announce_is_for_the_day_on_which_it_came(simulated: 
     class LossyMaster(OutsideMaster):
         def _do(self, effects: list[Any]) -> None:
             after_s = (self.clock.machine()[1] - WALL_NS - MIDNIGHT_NS) / 1e9
-            lost = (Sync,) * (after_s < 1.0) + (Announce,) * (lost_from_s < after_s < 1.5)
-            super()._do([each for each in effects if not isinstance(getattr(each, "message", None), lost)])
+            is_lost = {Sync: after_s < 1.0, Announce: lost_from_s < after_s < 1.5}
+            super()._do([each for each in effects if not is_lost.get(type(getattr(each, "message", None)))])
 
     simulated.add("master", LossyMaster, by_s=-1, flag=INSERT, late="900ms", **PTP | {"sync": -4})
     simulated.add("clock", PtpClock, slave_only=True, steers=True, **PTP | {"sync": -4})

@@ -43,7 +43,7 @@ INTERVAL_EACH_NS = SECOND_NS // 2
 """The numbers of the limit in limits-trial.yaml."""
 
 TOLERANCE_NS = INTERVAL_NS // 4
-"""A start may be so late, by a clock that is known within as much. If all exchanges are slow, it is known less well."""
+"""How late a start may be. The error in the holder's estimate of the limit's clock adds to this."""
 
 PAUSED_KEYS = (None, "a")
 """The limit key that each of the first clients pauses. None is the whole limit."""
