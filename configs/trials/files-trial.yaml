@@ -25,7 +25,6 @@ sim:
   damage: {store: 1}
   operators: {metadata: [discard]}
   operators_every: 20s
-  heal: 240s  # a client may make 1,088 changes between two judged operations, which can take a minute
   sometimes:
     [journal_cut, log_full, log_writable, snapshot_taken, snapshot_failed, lease_ended, server_lost, copies_missing,
     chunk_copied, chunks_dropped, block_corrupt, misread, segment_torn, segments_merged, no_room, room_again,

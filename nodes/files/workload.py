@@ -172,7 +172,7 @@ class FilesWorkload(Workload):
                 if self._own % LIVES_LONG_AFTER:
                     await self._use_private_folder()
                 else:
-                    await self._fill_session_window()
+                    await self._fill_session_window(folder)
             await self.sleep((self.rng.getrandbits(16) * self.rest_ms >> 16) / 1000)
 
     @property
@@ -415,10 +415,11 @@ class FilesWorkload(Workload):
         for path in (f"{then}/link", f"{then}/file", then):
             await files.remove(path)
 
-    async def _fill_session_window(self) -> None:
+    async def _fill_session_window(self, folder: str) -> None:
         """Put a private file, change its mode more often than a session's window has places, and remove the file.
 
-        `Overloaded` counts as a bad answer, since each change is awaited.
+        `Overloaded` counts as a bad answer, since each change is awaited. The changes can take a minute and are not
+        judged, so the user lists `folder` between them. That shows the trial that the user is not stuck.
         """
         path = f"/long-{self.number}-{self._own}"
         try:
@@ -430,6 +431,7 @@ class FilesWorkload(Workload):
                     await self.sleep(0)  # else the client would send all changes in a single request
                 for change in in_flight:
                     await change
+                await self._list(folder)
             await self._files.remove(path)
         except Overloaded as error:
             self.bad_answer(f"{path}: all that was begun is awaited, and yet: {error}")
