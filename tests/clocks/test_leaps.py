@@ -98,27 +98,31 @@ def test_an_ntp_client_and_its_own_client_follow_the_majority_at_the_end_of_a_mo
     assert is_exact(simulated, "leaf")
 
 
-def interrupt_the_start(stage: Simulated, has_measured: Callable[[], Any]) -> None:
-    """Pause the clock `leaf` after its first measurement, until an inserted second has begun. Then check its bounds."""
+either_leap = pytest.mark.parametrize(("by_s", "flag"), [(-1, INSERT), (1, DELETE)], ids=["inserted", "deleted"])
+
+
+def interrupt_the_start(stage: Simulated, by_s: int, has_measured: Callable[[], Any]) -> None:
+    """Pause the clock `leaf` after its first measurement, until just after midnight. Then check its bounds."""
     clock = stage.kernel("leaf").clock
     stage.until(has_measured)
     assert clock.steering is None
     stage.pause("leaf", for_s=(MIDNIGHT_NS - stage.now_ns) / 1e9 + 0.1)
     stage.until(lambda: clock.steering is not None)
-    pass_midnight(stage, Calendar(FIRST, -1), "leaf")
+    pass_midnight(stage, Calendar(FIRST, by_s), "leaf")
 
 
-@pytest.mark.parametrize("flags", [(0, 1), (1, 1)], ids=["disputed", "agreed"])
+@either_leap
+@pytest.mark.parametrize("is_agreed", [False, True], ids=["disputed", "agreed"])
 def test_an_ntp_client_that_starts_at_a_leap_second_drops_what_it_measured_before(
-    simulated: Simulated, flags: tuple[int, ...]
+    simulated: Simulated, by_s: int, flag: int, is_agreed: bool
 ) -> None:
-    for number, flag in enumerate(flags):
-        simulated.add(f"s{number}", OutsideServer, by_s=-1, flag=flag)
+    simulated.add("s0", OutsideServer, by_s=by_s, flag=flag if is_agreed else 0)
+    simulated.add("s1", OutsideServer, by_s=by_s, flag=flag)
     simulated.add("clock", NtpClient, servers=["s0", "s1"], poll_max="1s", steers=True)
     simulated.run(9.0)
     simulated.add("leaf", NtpClient, servers=["clock"], poll_max="1s", steers=True)
 
-    interrupt_the_start(simulated, lambda: any(each.reach for each in simulated.actor("leaf")._sources.values()))
+    interrupt_the_start(simulated, by_s, lambda: any(each.reach for each in simulated.actor("leaf")._sources.values()))
 
     assert is_exact(simulated, "leaf")
 
@@ -238,9 +242,12 @@ def test_the_flag_of_an_old_announce_is_for_the_day_on_which_it_came(simulated: 
     assert is_exact(simulated, "clock")
 
 
-def test_a_ptp_clock_that_starts_at_a_leap_second_drops_what_it_measured_before(simulated: Simulated) -> None:
+@either_leap
+def test_a_ptp_clock_that_starts_at_a_leap_second_drops_what_it_measured_before(
+    simulated: Simulated, by_s: int, flag: int
+) -> None:
     rates = {"announce": -2, "sync": -2}
-    simulated.add("master", OutsideMaster, by_s=-1, flag=INSERT, priority1=1, peers=["next"], **rates)
+    simulated.add("master", OutsideMaster, by_s=by_s, flag=flag, priority1=1, peers=["next"], **rates)
     simulated.add("next", PtpClock, steers=True, peers=["leaf"], **rates)
     simulated.add("leaf", PtpClock, slave_only=True, steers=True, peers=["next"], **rates)
     simulated.kill("leaf", stay=True)
@@ -250,7 +257,7 @@ def test_a_ptp_clock_that_starts_at_a_leap_second_drops_what_it_measured_before(
     simulated.start("leaf")
     simulated.run(1.0)
 
-    interrupt_the_start(simulated, lambda: simulated.actor("leaf")._round_trip_ns)
+    interrupt_the_start(simulated, by_s, lambda: simulated.actor("leaf")._round_trip_ns)
 
     assert simulated.ask("leaf", Status()).source == "next"
 
