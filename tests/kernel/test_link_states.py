@@ -145,12 +145,6 @@ class Way:
         self.frames: list[deque[tuple[str, bytes]]] = [deque(), deque(), deque()]
         self._chance = chance
 
-    def numbers(self) -> set[int]:
-        """The numbers of the messages on this way."""
-        frames = [decode_frame(data) for lane in self.frames for _, data in lane]
-        notes = [each for frame in frames for each in unfolded(frame.letters) if frame.names[each.kind] == "note"]
-        return {msgspec.msgpack.decode(each.body) for each in notes}
-
     def disturb(self) -> None:
         """Lose a frame, or bring one twice or late."""
         frames = self.frames[self._chance.randrange(3)]
@@ -170,7 +164,7 @@ class End:
     """One process: a link, and what its kernel would do for it."""
 
     def __init__(self, name: str, other: str, out: Way, incarnation: int = 1, other_incarnation: int = 1) -> None:
-        self.us = LocalIdentity("run", "key", name, incarnation)
+        self.us = LocalIdentity("run", "key", name, incarnation, may_reach_successor=True)
         self.link = PeerLink(self.us, other, other_incarnation)
         self.out = out
         self.token = 0
@@ -180,7 +174,6 @@ class End:
         self.arrived: Counter[tuple[str, int]] = Counter()  # how many there were, by process and incarnation
         self.lost = 0  # at most so many of ours
         self.since = 0  # what the other had told before was for an incarnation of ours that had greeted it
-        self.in_flight: set[int] = set()  # but these had left when that one died, and a HELLO names no incarnation
 
     # --- out
     def tell(self) -> None:
@@ -292,7 +285,6 @@ class Pair:
         again = old.us.incarnation + 1
         self.ends[number] = new = End(old.us.process, other.us.process, old.out, again, other.us.incarnation)
         new.arrived = old.arrived
-        new.in_flight = other.out.numbers()
         new.since = old.since if other.lose("it was replaced") else other.told
         other.link.replace(again)
         other.link.read_book(None, is_reachable=True)
@@ -336,7 +328,7 @@ class Pair:
         """Assert that all messages an end took came from one incarnation of the other, in order and once."""
         assert end.took == sorted(set(end.took))
         assert len({number // 1_000_000 for number in end.took}) <= 1
-        assert all(number % 1_000_000 > end.since or number in end.in_flight for number in end.took)
+        assert all(number % 1_000_000 > end.since for number in end.took)
 
 
 def run(seed: int) -> None:
@@ -372,8 +364,43 @@ def test_two_links_agree_and_deliver_in_order_and_once_whatever_goes_wrong(seed:
     run_all(range(20 * seed, 20 * seed + 20))
 
 
-def test_frames_for_a_predecessor_do_not_make_later_ones_pass_for_repeats() -> None:
-    run(7865205836)
+@pytest.mark.parametrize("seed", [7865205836, 2964125940])
+def test_frames_for_a_predecessor_do_not_make_later_ones_pass_for_repeats(seed: int) -> None:
+    run(seed)
+
+
+def test_a_restarted_process_takes_no_mail_of_its_predecessor_and_hides_no_loss() -> None:
+    pair = Pair(1)
+    sender = pair.ends[0]
+    sender.tell()
+    sender.flush()
+    sender.beat()  # the second HELLO is still on its way when the other process dies
+    pair.carry(1)
+    pair.carry(0, 2)
+    sender.flush()
+    pair.crash(1)
+    for lane, frames in enumerate(sender.out.frames):
+        while frames:
+            pair.ends[1].take(lane, *frames.popleft())
+    sender.tell()
+
+    pair.settle()
+
+    assert (pair.ends[1].took, sender.lost) == ([1_000_002], 1)
+    assert [end.link.about(0)["session"] for end in pair.ends] == [1, 1]
+
+
+@pytest.mark.parametrize("older", [0, 1])
+def test_a_link_opens_after_a_restart_with_a_version_that_always_begins_with_session_1(older: int) -> None:
+    pair = Pair(1)
+    pair.crash(1)
+    pair.ends[older].link.session = 1
+    for end in pair.ends:
+        end.tell()
+
+    pair.settle()
+
+    assert [end.took for end in pair.ends] == [[2_000_001], [1_000_001]]
 
 
 def test_greetings_that_were_lost_on_both_ways_are_said_again() -> None:

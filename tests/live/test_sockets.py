@@ -14,6 +14,7 @@ from typing import ClassVar
 
 import pytest
 import zmq
+from msgspec.structs import replace
 
 from tests.live.loops import in_loop, run_checked
 from tests.live.running import eventually_in_loop
@@ -64,14 +65,14 @@ def endpoint(folder: Path, way: str, name: str) -> str:
 class Pair:
     """Two fresh kernels: `a` holds a source that tells once when it is linked, `b` the sink."""
 
-    def __init__(self, folder: Path, transport: str, number: int) -> None:
+    def __init__(self, folder: Path, transport: str, number: int, incarnation_of_b: int = 1) -> None:
         Sink.came = asyncio.get_running_loop().create_future()
         curve = new_secret() if "keys" in transport else ""
         self.a = LiveWorld("a", number=1, incarnation=1, run="r", curve=curve)
-        self.b = LiveWorld("b", number=2, incarnation=1, run="r", curve=curve)
+        self.b = LiveWorld("b", number=2, incarnation=incarnation_of_b, run="r", curve=curve)
         at_a = self.a.bind(endpoint(folder, transport, f"a{number}"))
         at_b = self.b.bind(endpoint(folder, transport, f"b{number}"))
-        entries = {"a": BookEntry(1, 1, at_a), "b": BookEntry(2, 1, at_b)}
+        entries = {"a": BookEntry(1, 1, at_a), "b": BookEntry(2, incarnation_of_b, at_b)}
         self.book = Book(1, "r", {"source": "a", "sink": "b"}, entries)
         self.a.kernel.life.add("source", Source, {"number": number}, {"sink": "sink"})
         self.b.kernel.life.add("sink", Sink)
@@ -121,6 +122,23 @@ async def test_a_hello_that_comes_before_the_first_book_is_answered_when_the_boo
     assert not pair.b.kernel.peers.rejections
     await pair.close()
     assert came == 7
+
+
+@in_loop
+async def test_a_restarted_process_does_not_welcome_a_hello_for_its_predecessor(runtime: Path) -> None:
+    pair = Pair(runtime, "tcp", 7, incarnation_of_b=2)
+    entries = pair.book.processes
+    pair.begin(pair.b)
+    pair.a.use_book(replace(pair.book, processes=entries | {"b": replace(entries["b"], incarnation=1)}))
+    pair.a.kernel.life.start()
+    await eventually_in_loop(lambda: pair.a.kernel.peers.greetings._early)
+    was_welcome = pair.b.kernel.peers.link_with("a").is_welcome
+
+    pair.a.use_book(replace(pair.book, version=2))
+
+    came = await asyncio.wait_for(Sink.came, 20)
+    await pair.close()
+    assert (was_welcome, came) == (False, 7)
 
 
 @pytest.mark.parametrize("before", ["closed", "killed"])

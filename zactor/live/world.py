@@ -131,6 +131,7 @@ class LiveWorld:
             peer_timeout_ns=peer_timeout_ns,
             hooks=self.hooks,
         )
+        self.kernel.peers.us.may_reach_successor = True  # libzmq reconnects, and then sends what it has queued
         self._calls.on_thread_freed = self.kernel.waits.on_thread_freed
         self.boot = 0
         self.disk: LiveDisk | None = None

@@ -106,6 +106,9 @@ WITHHELD_BYTES_MAX = 2 * WINDOW_BYTES_MAX
 LAYOUTS_MAX = 4096
 """The most layouts that a link remembers, so that another process cannot fill the memory with layouts."""
 
+SESSIONS_PER_RESTART = 1 << 20
+"""How far a restart of either process raises the number of their first session. All versions should agree on it."""
+
 Send = Callable[[str, int, bytes, "list[bytes]"], bool]
 """`World.send`: process, lane, frame, blobs."""
 
@@ -118,6 +121,7 @@ class LocalIdentity(msgspec.Struct):
     process: str
     incarnation: int
     protocols: tuple[int, int] = PROTOCOLS
+    may_reach_successor: bool = False  # whether a frame for a dead process can arrive at its next incarnation
 
 
 class ControlFrame(NamedTuple):
@@ -186,7 +190,7 @@ class PeerLink:
         us: LocalIdentity,
         process: str,
         incarnation: int,
-        session: int = 1,
+        session: int | None = None,
         life: int = 0,
         rights: Rights | None = None,
     ) -> None:
@@ -194,7 +198,7 @@ class PeerLink:
         self.process = process
         self.is_client = process[:1] == "@"
         self.incarnation = incarnation
-        self.session = session
+        self.session = self._first_session if session is None else session
         self.protocol = max(us.protocols)  # the version that both speak
         self.reads_objects = True  # until its greeting says otherwise
         self.key_format = KEY_FORMAT  # the same
@@ -227,6 +231,19 @@ class PeerLink:
             assert not any(lane.sequence for lane in self.lanes), "no frame leaves before its session is open"
         if not self.is_welcome:
             assert not any(lane.received for lane in self.lanes), "no frame is accepted before a greeting"
+
+    @property
+    def _first_session(self) -> int:
+        """The number with which both sides begin. It is above the numbers that their earlier incarnations have used.
+
+        A frame does not name the incarnation of its receiver, and TCP may deliver it to a successor at the same port.
+        A client needs no such number, since it is answered only on its own connection. Nor does a simulated process,
+        whose connections each lead to one incarnation.
+        """
+        if self.is_client or self.us.process[:1] == "@" or not self.us.may_reach_successor:
+            return 1
+        restarts = max(0, self.us.incarnation + self.incarnation - 2)
+        return restarts * SESSIONS_PER_RESTART + 1
 
     def _begin_session(self) -> None:
         self.lanes = (Lane(CONTROL), Lane(MAIL), Lane(BULK))
@@ -407,7 +424,7 @@ class PeerLink:
     def replace(self, incarnation: int) -> None:
         """Begin again with another incarnation of the process."""
         self.incarnation = incarnation
-        self.session = 1
+        self.session = self._first_session
         self._transition("replaced")
 
     def read_book(self, gone: str | None, *, is_reachable: bool) -> None:
@@ -790,7 +807,7 @@ class PeerLink:
         return {
             "process": self.process,
             "state": shown.get(self.ours, self.ours),
-            "session": self.session,
+            "session": self.session - self._first_session + 1,
             "protocol": self.protocol,
             "lanes": {
                 name: {"outbox": lane.messages, "under_way": len(lane.unacknowledged), "received": lane.received}
