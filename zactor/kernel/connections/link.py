@@ -123,6 +123,18 @@ class LocalIdentity(msgspec.Struct):
     protocols: tuple[int, int] = PROTOCOLS
     may_reach_successor: bool = False  # whether a frame for a dead process can arrive at its next incarnation
 
+    def first_session(self, process: str, incarnation: int) -> int:
+        """Return the number of the first session with a process. It is above those of their earlier incarnations.
+
+        A frame does not name the incarnation of its receiver, and TCP may deliver it to a successor at the same port.
+        A client needs no such number, since it is answered only on its own connection. Nor does a simulated process,
+        whose connections each lead to one incarnation.
+        """
+        if process[:1] == "@" or self.process[:1] == "@" or not self.may_reach_successor:
+            return 1
+        restarts = max(0, self.incarnation + incarnation - 2)
+        return restarts * SESSIONS_PER_RESTART + 1
+
 
 class ControlFrame(NamedTuple):
     """Event: send this frame at once, ahead of all waiting frames. `to` is a connection, or "" for the process."""
@@ -198,7 +210,7 @@ class PeerLink:
         self.process = process
         self.is_client = process[:1] == "@"
         self.incarnation = incarnation
-        self.session = self._first_session if session is None else session
+        self.session = us.first_session(process, incarnation) if session is None else session
         self.protocol = max(us.protocols)  # the version that both speak
         self.reads_objects = True  # until its greeting says otherwise
         self.key_format = KEY_FORMAT  # the same
@@ -231,19 +243,6 @@ class PeerLink:
             assert not any(lane.sequence for lane in self.lanes), "no frame leaves before its session is open"
         if not self.is_welcome:
             assert not any(lane.received for lane in self.lanes), "no frame is accepted before a greeting"
-
-    @property
-    def _first_session(self) -> int:
-        """The number with which both sides begin. It is above the numbers that their earlier incarnations have used.
-
-        A frame does not name the incarnation of its receiver, and TCP may deliver it to a successor at the same port.
-        A client needs no such number, since it is answered only on its own connection. Nor does a simulated process,
-        whose connections each lead to one incarnation.
-        """
-        if self.is_client or self.us.process[:1] == "@" or not self.us.may_reach_successor:
-            return 1
-        restarts = max(0, self.us.incarnation + self.incarnation - 2)
-        return restarts * SESSIONS_PER_RESTART + 1
 
     def _begin_session(self) -> None:
         self.lanes = (Lane(CONTROL), Lane(MAIL), Lane(BULK))
@@ -424,7 +423,7 @@ class PeerLink:
     def replace(self, incarnation: int) -> None:
         """Begin again with another incarnation of the process."""
         self.incarnation = incarnation
-        self.session = self._first_session
+        self.session = self.us.first_session(self.process, incarnation)
         self._transition("replaced")
 
     def read_book(self, gone: str | None, *, is_reachable: bool) -> None:
@@ -807,7 +806,7 @@ class PeerLink:
         return {
             "process": self.process,
             "state": shown.get(self.ours, self.ours),
-            "session": self.session - self._first_session + 1,
+            "session": self.session - self.us.first_session(self.process, self.incarnation) + 1,
             "protocol": self.protocol,
             "lanes": {
                 name: {"outbox": lane.messages, "under_way": len(lane.unacknowledged), "received": lane.received}
