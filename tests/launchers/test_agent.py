@@ -1,7 +1,8 @@
-"""An agent finds its folder again, also where several hosts are one computer."""
+"""The start of an agent: it finds its folder again, says why it fails, and replaces an agent that has just ended."""
 
 from __future__ import annotations
 
+import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -10,6 +11,8 @@ import pytest
 from zactor.errors import UserError
 from zactor.launchers import hand
 from zactor.launchers.hand import _home_of
+from zactor.launchers.remote.connection import AgentConnection, Stream, look
+from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentHello, agent_program
 
 pytestmark = pytest.mark.costly
 
@@ -37,3 +40,32 @@ def test_an_agent_that_cannot_start_says_why_at_once(tmp_path: Path, monkeypatch
 
     with pytest.raises(UserError, match=r"agent on the host \(folder .*/t\) cannot start: no locks$"):
         hand._connected(_home_of("t", ""))
+
+
+def test_a_command_asks_a_new_agent_if_a_late_down_ends_the_first(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    words = agent_program("t", "")
+    greet = Stream.greet
+    ended = []
+
+    async def down(take: int) -> None:
+        hello = AgentHello(PROTOCOL, "t", launcher="late", take=take)
+        launcher = AgentConnection("b", words, hello, lambda *_: None, lambda _: None, lambda *_: asyncio.sleep(0, ""))
+        ended.append((await launcher.there()).hand)
+        launcher.say(AgentCommand(end=True))
+        await launcher.ended()
+        await launcher.left()
+
+    async def greet_and_go_down(stream, hello):
+        monkeypatch.setattr(Stream, "greet", greet)
+        met = await greet(stream, hello)
+        await down(1)
+        return met
+
+    monkeypatch.setattr(Stream, "greet", greet_and_go_down)
+
+    met, _ = asyncio.run(look("b", words, AgentHello(PROTOCOL, "t")))
+
+    asyncio.run(down(2))
+    assert met.hand != ended[0]
+    assert met.take == 1

@@ -103,6 +103,14 @@ def test_a_crowded_server_is_tried_again_a_few_times(server: Callable[[str], Non
     assert len(calls()) == 3 + ssh.CROWDED_TRIES_MAX
 
 
+def test_a_command_gives_up_on_a_host_whose_agents_all_end(server: Callable[[str], None]) -> None:
+    server(f"printf '{ssh.MARK.decode()}'")
+    with pytest.raises(UserError, match=r"^host b \(ssh\): the connection has ended$"):
+        look()
+
+    assert len(calls()) == 2
+
+
 @both
 def test_a_command_tries_a_refused_key_once(server: Callable[[str], None], use: Callable[[], None]) -> None:
     server(f"echo '{DENIED}' >&2; {CROWDED}")  # as a jump host refuses it

@@ -562,6 +562,7 @@ async def look(name: str, words: Route, greet: AgentHello) -> tuple[AgentWelcome
     `UserError` with the text of ssh or Python.
     """
     tries = Tries([str(words)] if isinstance(words, Path) else words)
+    has_met_an_end = False
     try:
         while True:
             try:
@@ -572,7 +573,12 @@ async def look(name: str, words: Route, greet: AgentHello) -> tuple[AgentWelcome
                     after_ns = time.time_ns()
                 break
             except NoAnswer as problem:
-                await asyncio.sleep(tries.again_s(problem))
+                # An agent ends without an error when it is idle, or when a `down` that its host has missed arrives.
+                # The next connection starts a new agent.
+                if problem.said == "" and not has_met_an_end:
+                    has_met_an_end = True
+                else:
+                    await asyncio.sleep(tries.again_s(problem))
     except UserError as problem:
         raise UserError(f"host {name} ({'pod' if isinstance(words, Path) else words[0]}): {problem}") from None
     ahead_ns = met.wall_ns - (before_ns + after_ns) // 2
