@@ -20,6 +20,8 @@ from tests.live.loops import in_loop, run_checked
 from tests.live.running import eventually_in_loop
 from tests.live.test_unauthenticated import connect
 from zactor.actor import Actor, on
+from zactor.clients.connection import CLIENT_NUMBER
+from zactor.kernel.delivery.peers import Peers
 from zactor.kernel.formats.wire import CONTROL, MAIL
 from zactor.live.net import addresses, sockets, tcp, tcp_monitor, zmtp
 from zactor.live.net.curve import new_secret
@@ -139,6 +141,29 @@ async def test_a_restarted_process_does_not_welcome_a_hello_for_its_predecessor(
     came = await asyncio.wait_for(Sink.came, 20)
     await pair.close()
     assert (was_welcome, came) == (False, 7)
+
+
+@pytest.mark.parametrize("transport", ["ipc", "tcp"])
+@in_loop
+async def test_a_client_that_learns_late_of_a_restart_is_welcome_again(runtime, monkeypatch, transport) -> None:
+    monkeypatch.setattr(Peers, "disconnected", lambda *_: None)  # the new HELLO overtakes the old connection's end
+    pair = Pair(runtime, transport, 7, incarnation_of_b=2)
+    entries = pair.book.processes
+    pair.begin(pair.b)
+    client = LiveWorld("@c", number=CLIENT_NUMBER, incarnation=5, run="r")
+    came = []
+
+    for number in (1, 2):  # the first book still names the predecessor, at the same address
+        Sink.came = asyncio.get_running_loop().create_future()
+        processes = entries | {"b": replace(entries["b"], incarnation=number)}
+        client.use_book(replace(pair.book, version=number, processes=processes))
+        client.kernel.life.spawn(Source, f"@c/{number}", number=number, sink=Ref("sink"))
+        came.append(await asyncio.wait_for(Sink.came, 20))
+
+    await client.leave()
+    await client.close()
+    await pair.close()
+    assert came == [1, 2]
 
 
 @pytest.mark.parametrize("before", ["closed", "killed"])

@@ -127,8 +127,8 @@ class LocalIdentity(msgspec.Struct):
         """Return the number of the first session with a process. It is above those of their earlier incarnations.
 
         A frame does not name the incarnation of its receiver, and TCP may deliver it to a successor at the same port.
-        A client needs no such number, since it is answered only on its own connection. Nor does a simulated process,
-        whose connections each lead to one incarnation.
+        A client needs no such number, since it alone numbers its sessions, and counts on after a restart. Nor does a
+        simulated process, whose connections each lead to one incarnation.
         """
         if process[:1] == "@" or self.process[:1] == "@" or not self.may_reach_successor:
             return 1
@@ -360,6 +360,7 @@ class PeerLink:
         if is_answer and self.is_welcome and not is_own and source not in self.sources:
             # The HELLO of this session was meant for our predecessor. The other side has begun again since, and has
             # come to the same session number. Its first frames would pass for repeats of the earlier ones.
+            # `first_session` avoids this, but a process of an older version always begins with session 1.
             return [self._end("lost", f"{self.process} opened a new connection")]
         if is_answer:
             self.life = welcome.life
@@ -423,7 +424,9 @@ class PeerLink:
     def replace(self, incarnation: int) -> None:
         """Begin again with another incarnation of the process."""
         self.incarnation = incarnation
-        self.session = self.us.first_session(self.process, incarnation)
+        first = self.us.first_session(self.process, incarnation)
+        # A client may have reached this incarnation by its old book. Only a higher number replaces that session.
+        self.session = max(first, self.session) if self.us.may_reach_successor else first
         self._transition("replaced")
 
     def read_book(self, gone: str | None, *, is_reachable: bool) -> None:
