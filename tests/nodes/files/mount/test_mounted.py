@@ -479,7 +479,7 @@ WITH_A_KEY = r"""
 zactor down
 unshare --net sleep 999 &
 other=$!
-soon sh -c "[ \\$(readlink /proc/$other/ns/net) != $(readlink /proc/self/ns/net) ]"
+soon sh -c "[ \$(readlink /proc/$other/ns/net) != $(readlink /proc/self/ns/net) ]"
 ip link add here type veth peer name there netns $other
 ip address add 10.9.0.1/24 dev here
 ip link set here up
