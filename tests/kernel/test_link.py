@@ -753,3 +753,23 @@ def test_answers_to_greetings_count_on_the_connections_of_both_sides() -> None:
     assert link.hear_answer("b#1#control#x", "$forgotten", 0, None, "", 0)[0].because == (
         "b lost its connection to this process"
     )
+
+
+@pytest.mark.parametrize(
+    ("us", "process", "may_reach_successor", "first", "after_restart"),
+    [
+        pytest.param("a", "b", True, (3 << 20) + 1, (4 << 20) + 1, id="processes raise it for each restart"),
+        pytest.param("@c", "b", True, 1, 2, id="a client counts on"),
+        pytest.param("a", "@c", True, 1, 2, id="a process does not raise it for a client"),
+        pytest.param("a", "b", False, 1, 1, id="simulated processes begin again"),
+    ],
+)
+def test_the_session_number_before_and_after_a_restart(us, process, may_reach_successor, first, after_restart) -> None:
+    link = PeerLink(LocalIdentity("run", "key", us, 2, may_reach_successor=may_reach_successor), process, 3)
+    assert link.session == first
+
+    link.greet(0)
+    link.close("it was replaced", is_over=False)
+    link.replace(4)
+
+    assert link.session == after_restart
