@@ -61,7 +61,7 @@ def fields_in(kind: Any, *, has_all: bool = False) -> tuple[CallerField, ...]:
     types = types_of(kind)
     if is_typed_dict(own):
         return tuple(
-            CallerField(name, name, _unmarked(each), is_required_key(own, name, each)) for name, each in types.items()
+            CallerField(name, name, unmarked(each), is_required_key(own, name, each)) for name, each in types.items()
         )
     fields: Any
     missing: object
@@ -84,14 +84,14 @@ def fields_in(kind: Any, *, has_all: bool = False) -> tuple[CallerField, ...]:
     )
 
 
-def _unmarked(annotation: Any) -> Any:
+def unmarked(annotation: Any) -> Any:
     """Return the type of a typed dict's key without `Required`, `NotRequired` and `ReadOnly`, which msgspec refuses."""
     origin: object = typing.get_origin(annotation)
     if origin is typing.Annotated:
         inner, *extras = typing.get_args(annotation)
-        return typing.Annotated[_unmarked(inner), *extras]
+        return typing.Annotated[unmarked(inner), *extras]
     is_marked = origin in (typing.Required, typing.NotRequired) or is_read_only(origin)
-    return _unmarked(typing.get_args(annotation)[0]) if is_marked else annotation
+    return unmarked(typing.get_args(annotation)[0]) if is_marked else annotation
 
 
 class StructTag(msgspec.Struct, frozen=True):
