@@ -21,7 +21,7 @@ from zactor.home.folders import Home, Late
 from zactor.launchers import control
 from zactor.system.sockets import reachable
 
-pytestmark = pytest.mark.costly
+pytestmark = [pytest.mark.costly, pytest.mark.timeout(method="thread")]
 
 FOR_EVER_S = 50
 

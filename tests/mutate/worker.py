@@ -235,7 +235,7 @@ def main(mutant: str, cpu_s_max: str, wall_s_max: str, probe_count: str, *files:
     os.dup2(2, 1)
     _end_after(float(cpu_s_max), float(wall_s_max))
     return pytest.main(
-        [*OPTIONS.split(), *files], [Worker(importlib.import_module("_mutate_probe"), requests, answers)]
+        [*OPTIONS.split(), "--timeout=0", *files], [Worker(importlib.import_module("_mutate_probe"), requests, answers)]
     )
 
 

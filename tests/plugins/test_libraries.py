@@ -77,7 +77,7 @@ def test_an_imported_library_counts_unless_it_is_optional(install, monkeypatch, 
 
 @pytest.mark.parametrize(
     ("version", "state", "mend"),
-    [("", "ok", ""), ("1.10.7", "ok", ""), ("1.1", "wrong", "'egg-timer>=1.2,<2'"), ("1.11", "note", "==1.10.*'")],
+    [("", "ok", ""), ("1.10.7", "ok", ""), ("1.1", "wrong", "'egg-timer>=1.2,<1.11'"), ("1.11", "note", "==1.10.*'")],
 )
 def test_doctor_tells_of_a_library_that_is_too_old_or_newer_than_tested(install, tmp_path, version, state, mend):
     install(*([f"egg_timer-{version}.dist-info"] if version else []))

@@ -28,7 +28,8 @@ from zactor.topology.model import RECORDS, Topology, file_and_class
 from zactor.units import parse_duration
 from zactor.units import with_units as with_units
 from zactor.values.phrases import plural
-from zactor.values.text import harmless, one_line
+from zactor.values.terminal_guard import unguarded
+from zactor.values.text import harmless, harmless_output, one_line
 from zactor.values.words import to_json as to_json
 
 if TYPE_CHECKING:
@@ -280,7 +281,10 @@ def catch_signals(caught: Callable[[int], None]) -> None:
 
 def print_json(value: Any) -> None:
     """Write a value to standard output, as one line of JSON."""
-    sys.stdout.write(to_json(value) + "\n")
+    line = to_json(value)
+    if not line.isprintable() and sys.stdout.isatty():  # the commands of plugins run without a guard
+        line = harmless_output(line)
+    sys.stdout.write(line + "\n")
 
 
 def write_out(text: str, output: Path | None) -> None:
@@ -328,8 +332,8 @@ def print_table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Write a table to standard output. On a terminal the table has colours, and fits the width."""
     columns = terminal.width()
     cells = [[one_line(str(cell)) for cell in row] for row in rows]
-    lines = table(head, cells) if columns is None else terminal.fitted(head, cells, columns)
-    sys.stdout.writelines(f"{line}\n" for line in lines)
+    lines = table(head, cells) if columns is None else terminal.fitted([*map(one_line, head)], cells, columns)
+    unguarded(sys.stdout).writelines(f"{line}\n" for line in lines)
 
 
 def lost_line(process: str, count: int, *, has_died: bool = True) -> str:

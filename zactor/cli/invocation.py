@@ -10,17 +10,17 @@ check of its own. Each shipped command stands in one of the three sets below; a 
 
 from __future__ import annotations
 
-import copy
 import fnmatch
 import os
 import re
+import shlex
 from collections import Counter
 from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 import typer
-from typer.exceptions import TyperException
 
+from zactor.cli.typer_internals import is_option, parse_words, takes_path
 from zactor.errors import UserError
 from zactor.values.urls import is_url, masked
 
@@ -240,7 +240,7 @@ def read_invocation(root: Any, words: list[str]) -> Invocation:
     rest = list(words)
     path: list[str] = []
     try:
-        given, rest = _parsed(root, rest)
+        given, rest = _parsed(root, "", rest)
         while not (given and command is root) and rest and hasattr(command, "get_command"):
             inner = command.get_command(typer.Context(command), rest[0])
             if inner is None:
@@ -249,29 +249,42 @@ def read_invocation(root: Any, words: list[str]) -> Invocation:
             if given and (moved := _moved(given, inner, " ".join(path))):
                 words = [*path, *moved, *rest[1:]]
             command = inner
-            given, rest = _parsed(command, words[len(path) :] if words[: len(path)] == path else rest[1:])
-    except TyperException:
+            given, rest = _parsed(
+                command, " ".join(path), words[len(path) :] if words[: len(path)] == path else rest[1:]
+            )
+    except typer.TyperException:
         return Invocation(" ".join(path), tuple(words))
     if "--help" not in given:
         _refuse_urls(command, " ".join(path), given)
+        _refuse_topology_without_flag(command, " ".join(path), rest)
     return Invocation(" ".join(path), tuple(words), given)
+
+
+def _refuse_topology_without_flag(command: Any, path: str, rest: list[str]) -> None:
+    """Raise `UserError` for `down shop.yaml`, which people type after `up shop.yaml`."""
+    if len(rest) != 1 or path not in DESTRUCTIVE | HARMLESS or not any("-t" in each.opts for each in command.params):
+        return
+    if path == "down" or rest[0].endswith((".yaml", ".yml", ".py")):
+        word = shlex.quote(masked(rest[0]))
+        raise UserError(f"`{path}` does not take the argument {word}; to name a topology, write: -t {word}")
 
 
 def _refuse_urls(command: Any, path: str, given: dict[str, GivenValues]) -> None:
     """Raise `UserError` for a URL where a command takes a local path. Else `s3://a` would be the folder `s3:/a`."""
     for parameter in command.params:
-        name = parameter.opts[0] if parameter.param_type_name == "option" else parameter.name
-        values = given[name].values if name in given else (os.environ.get(parameter.envvar or "", ""),)
+        name = parameter.opts[0] if is_option(parameter) else parameter.name
+        variables = [parameter.envvar] if isinstance(parameter.envvar, str) else parameter.envvar or []
+        values = given[name].values if name in given else [os.environ.get(each, "") for each in variables]
         url = next(filter(is_url, values), None)
-        if url is not None and _is_local_path(parameter, f"{path} {name}"):
+        if url is not None and _is_local_path(command, parameter, f"{path} {name}"):
             hint = "if you mean a local path, begin it with ./"
             raise UserError(f"nothing was done: {masked(url)} is a URL, but `{path}` expects a local path; {hint}")
 
 
-def _is_local_path(parameter: Any, full_name: str) -> bool:
+def _is_local_path(command: Any, parameter: Any, full_name: str) -> bool:
     if full_name in TAKE_URLS:
         return False
-    if parameter.type.name in ("path", "file", "directory", "filename") or parameter.name in _NAMES_OF_PATHS:
+    if takes_path(command, parameter) or parameter.name in _NAMES_OF_PATHS:
         return True
     return full_name in OTHER_PATHS or _PLACEHOLDER_OF_A_PATH.search(parameter.metavar or "") is not None
 
@@ -290,23 +303,21 @@ def _moved(given: dict[str, GivenValues], inner: Any, path: str) -> list[str]:
     return words
 
 
-def _parsed(command: Any, words: list[str]) -> tuple[dict[str, GivenValues], list[str]]:
+def _parsed(command: Any, path: str, words: list[str]) -> tuple[dict[str, GivenValues], list[str]]:
     """Parse the words of one command. Return its flags, each with all its values, and the remaining words."""
-    context = typer.Context(command, **command.context_settings)
-    keeping = copy.copy(command)
-    keeping.params = [copy.copy(each) for each in command.params]
-    for each in keeping.params:
-        each.multiple = each.param_type_name == "option" and not each.is_flag
-    values, rest, _ = keeping.make_parser(context).parse_args(args=list(words))
+    parsed = parse_words(command, words)
+    if parsed is None:
+        is_destructive = any(f"{path} {word}" in DESTRUCTIVE for word in words)
+        if is_destructive and words[0].startswith("-"):  # the group would drop the flag
+            raise UserError(f"nothing was done: with this version of typer, write {words[0]} after the whole command")
+        return {}, words if hasattr(command, "get_command") else []
     given: dict[str, GivenValues] = {}
-    for each in command.get_params(context):
-        value = values.get(each.name)
+    for each, value in parsed.values.items():
         if value not in (None, ()):
             texts: list[str] = []
             if isinstance(value, str):
                 texts = [value]
             elif isinstance(value, list | tuple):
-                texts = list(value)
-            is_flag = each.param_type_name == "option"
-            given |= dict.fromkeys(each.opts if is_flag else [each.name], GivenValues(each, tuple(texts)))
-    return given, rest
+                texts = [str(item) for item in value]  # a plugin's flag may take a pair
+            given |= dict.fromkeys(each.opts if is_option(each) else [each.name], GivenValues(each, tuple(texts)))
+    return given, parsed.rest

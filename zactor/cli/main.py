@@ -5,6 +5,7 @@ A command's module is imported only when the command is called, because importin
 
 from __future__ import annotations
 
+import atexit
 import codecs
 import errno
 import functools
@@ -17,14 +18,15 @@ import os
 import re
 import sys
 from collections.abc import Collection
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, NoReturn
 
 import typer
 from typer.core import TyperCommand, TyperGroup
-from typer.exceptions import TyperException
 
 from zactor.cli.hash_seed import fix_hash_seed
+from zactor.cli.typer_internals import command_of
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
 from zactor.live.arguments import take_arguments
 from zactor.live.collector import uncollected
@@ -47,6 +49,9 @@ _TITLES = {name: title for title, names in _GROUPS.items() for name in names.spl
 
 _OF_PLATFORM = ("state", "workflow")
 """Commands that have a heading above, and come from the platform's table `COMMANDS`."""
+
+_OF_SYSTEMS = ("balancer", "fs", "kv", "paxos", "raft", "time")
+"""The commands of the shipped systems. Any other command of a plugin runs as under typer, also one below `nodes`."""
 
 _SHARED = {"topology": "up down ls check graph", "lifecycle": "start stop restart kill"}
 _MODULES = {name: name for name in _TITLES if name not in _OF_PLATFORM}
@@ -90,7 +95,8 @@ class _LazyGroup(TyperGroup):
             return None
         from zactor.plugins import registry
 
-        group = _command_of(registry.load(where, None))
+        found = registry.load(where, None)
+        group = _command_of(found, is_shipped=False) if _is_of_users(name) else _command_of(found)
         group.name = name
         return group
 
@@ -146,16 +152,24 @@ def _help_of(name: str) -> str:
 
 
 @functools.cache
-def _command_of(found: typer.Typer) -> Any:
-    # For the commands of plugins, too: help looks the same on a terminal and in a pipe, and rich is not loaded.
-    found.rich_markup_mode = None
-    found._add_completion = False
-    return typer.main.get_command(found)
+def _command_of(found: typer.Typer, is_shipped: bool = True) -> Any:
+    return command_of(found, is_shipped=is_shipped)
+
+
+def _is_of_users(name: str) -> bool:
+    """Return whether the first word of a command line is neither a flag nor one of zactor's own commands."""
+    return bool(name) and not name.startswith("-") and name not in _TITLES and name not in _OF_SYSTEMS
+
+
+def _exit_code(result: object, **_flags: object) -> int:
+    """Return the exit code for the result of a command. Only a number is one: `True` does not mean a failure."""
+    return result if isinstance(result, int) and not isinstance(result, bool) else 0
 
 
 app = typer.Typer(
     cls=_LazyGroup,
     invoke_without_command=True,
+    result_callback=_exit_code,
     add_completion=False,
     pretty_exceptions_enable=False,
     rich_markup_mode=None,
@@ -185,6 +199,10 @@ def zactor(
 def command() -> NoReturn:
     """Run `main`, and end the process. This is the entry point of the `zactor` script."""
     fix_hash_seed()
+    name = "".join(sys.argv[1:2])
+    if _is_of_users(name) or name == "judge" or (name == "up" and "--inline" in sys.argv):
+        atexit.register(gc.unfreeze)
+        main()  # Python itself ends this process, and so closes the files that the user's code has left open
     _LazyGroup.owns_process = True
     end_after(main)
 
@@ -225,6 +243,12 @@ def main() -> None:
             raise
         # Discard the buffered output: flushing it at the exit would fail again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    except Exception as problem:
+        from zactor.plugins.libraries import blame_libraries
+
+        if not (cause := blame_libraries(problem)):
+            raise
+        _say(cause, code)
     sys.exit(code)
 
 
@@ -258,12 +282,16 @@ def run(arguments: list[str]) -> int:
     from zactor.cli.common import DEADLINE, FAILED, INTERRUPTED, NOT_RUNNING, OK, USAGE, what_to_do
     from zactor.home.folders import AlreadyRunning, Late, NotRunning, Unreachable
     from zactor.topology.diagnostics import TopologyError
+    from zactor.values.text import harmless
 
     try:
         _to_cluster(arguments)
         code = _invoke(arguments)
-    except TyperException as problem:
-        return _refuse(problem)
+    except typer.TyperException as problem:
+        from zactor.cli.usage_errors import usage_error
+
+        sys.stderr.write(f"{harmless(usage_error(problem))}\n")
+        return USAGE
     except (typer.Abort, KeyboardInterrupt):
         return INTERRUPTED
     except NotRunning as problem:
@@ -276,7 +304,7 @@ def run(arguments: list[str]) -> int:
         return _say(str(problem), FAILED)
     except TopologyError as problem:
         count = len(problem.diagnostics)
-        sys.stderr.write(f"{problem}\n")  # as compilers do it, so that an editor finds the places
+        sys.stderr.write(f"{harmless(str(problem))}\n")  # as compilers do it, so that an editor finds the places
         files = ", ".join(dict.fromkeys(each.file for each in problem.diagnostics))
         return _say(f"{'one error' if count == 1 else f'{count} errors'} in {files}", USAGE)
     except UserError as problem:
@@ -323,9 +351,21 @@ def _invoke(arguments: list[str]) -> object:
         say(line)
     before = CURRENT.set(invocation)
     try:
-        return root.main(invocation.words, prog_name=command_name(), standalone_mode=False)
+        with _terminal_for(invocation.command.partition(" ")[0], invocation.given):
+            return root.main(invocation.words, prog_name=command_name(), standalone_mode=False)
     finally:
         CURRENT.reset(before)
+
+
+def _terminal_for(name: str, flags: Collection[str]) -> AbstractContextManager[None]:
+    """Return the guard of the terminal. A plugin, a debugger and inline actors may draw on the terminal themselves."""
+    from zactor.values.terminal_guard import guarded_terminal
+
+    runs_actors = name in ("sim", "replay")
+    has_debugger = "--pdb" in flags or (runs_actors and os.environ.get("PYTHONBREAKPOINT", "") not in ("", "0"))
+    if _is_of_users(name) or has_debugger or "--inline" in flags:
+        return nullcontext()
+    return guarded_terminal(keeps_colours=runs_actors)
 
 
 def _about_zactor(arguments: list[str]) -> int:
@@ -342,21 +382,6 @@ def _to_cluster(words: list[str]) -> None:
             from zactor.cli.pods import run_there
 
             run_there(found[1], words[:index] + words[end:])
-
-
-def _refuse(problem: TyperException) -> int:
-    """Report a usage error, and return its exit code. A group that is called without a command shows its help."""
-    from zactor.cli.common import USAGE
-    from zactor.values.urls import masked
-
-    text = masked(problem.format_message()).rstrip(".")
-    context: typer.Context | None = getattr(problem, "ctx", None)
-    if context is None:
-        return _say(text, USAGE)
-    if "\n" not in text:
-        return _say(f"{text[:1].lower()}{text[1:]}; see: {context.command_path} --help", USAGE)
-    sys.stderr.write(f"{text}\n")
-    return USAGE
 
 
 def _say(text: str, code: int) -> int:

@@ -43,13 +43,18 @@ class Library(NamedTuple):
         """The requirement for pip, such as `uvicorn>=0.58,<0.59`."""
         return f"{self.name}>={self.lowest}" + (f",<{self.below}" if self.below else "")
 
+    def as_tested(self) -> Library:
+        """Return this library with the range of versions on which the tests have run."""
+        major, minor, _ = _numbers_of(self.tested)
+        return self._replace(below=f"{major}.{minor + 1}") if self.tested else self
+
 
 LIBRARIES = (
     Library("pyzmq", "zmq", "27", "27.3"),
     Library("msgpack", "msgpack", "1.1", "1.2"),
-    Library("msgspec", "msgspec", "0.23", "0.23"),
-    Library("structlog", "structlog", "25.1", "26.1"),
-    Library("typer", "typer", "0.28", "0.30"),
+    Library("msgspec", "msgspec", "0.23", "0.23", below="0.24"),
+    Library("structlog", "structlog", "25.1", "26.1", below="27"),
+    Library("typer", "typer", "0.28", "0.35"),
     Library("ruamel.yaml", "ruamel.yaml", "0.18.10", "0.19"),
     Library("crc32c", "crc32c", "2.7", "2.9"),
     Library("python-dotenv", "dotenv", "1.0", "1.2"),
@@ -61,7 +66,7 @@ LIBRARIES = (
     Library("uvicorn", "uvicorn", "0.58", "0.58", ("http", "s3"), below="0.59"),
     Library("websockets", "websockets", "17", "17.4", ("http",)),
     Library("anycrc", "anycrc", "2.1", "2.1", ("s3",)),
-    Library("pydantic-ai-slim", "pydantic_ai", "2.82", "2.82", ("pydantic-ai",), below="3"),
+    Library("pydantic-ai-slim", "pydantic_ai", "2.82", "2.85", ("pydantic-ai",), below="3"),
     Library("fsspec", "fsspec", "2025.3", "2026.9", ("fsspec",)),
     Library("opentelemetry-sdk", "opentelemetry.sdk.trace", "1.30", "1.46", ("otel",)),
     Library(
@@ -89,6 +94,24 @@ def require_libraries(user: str, extra: str = "", modules: Collection[str] = ())
     lacking = {each: lack for each in used if (lack := lack_of(each))}
     if lacking:
         raise UserError(f"{user} needs {'; '.join(lacking.values())}: {install_command(lacking)}")
+
+
+def blame_libraries(problem: Exception) -> str:
+    """Return the error for an unexpected exception if a library is missing or outside of its range, or else ""."""
+    missing = problem.name if isinstance(problem, ImportError) else None
+    used = [each for each in LIBRARIES if not each.extras and each.module.partition(".")[0] in (*sys.modules, missing)]
+    unfit = {each.as_tested(): lack for each in used if (lack := lack_of(each) or excess_of(each))}
+    if not unfit:
+        return ""
+    return f"{type(problem).__name__}: {problem}\nzactor needs {'; '.join(unfit.values())}: {install_command(unfit)}"
+
+
+def excess_of(library: Library) -> str:
+    """Return the words after "needs" for a library that is above its upper bound; "" for any other."""
+    version = installed_version(library)
+    if version and library.below and _numbers_of(version) >= _numbers_of(library.below):
+        return f"{library.name} below {library.below}, and {version} is installed"
+    return ""
 
 
 def lack_of(library: Library) -> str:

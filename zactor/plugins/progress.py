@@ -8,6 +8,8 @@ import sys
 import time
 
 from zactor.system.terminal import is_dumb
+from zactor.values.terminal_guard import unguarded
+from zactor.values.text import one_line
 
 TERMINAL_S = 0.1
 LOG_S = 5.0
@@ -39,7 +41,7 @@ class ProgressLine:
         if time.monotonic() >= self._next_s:
             self._next_s = time.monotonic() + (TERMINAL_S if self._is_terminal else LOG_S)
             self._has_shown = True
-            _write(f"\r{text}\x1b[K" if self._is_terminal else f"{text}\n")
+            _write(f"\r{one_line(text)}\x1b[K" if self._is_terminal else f"{text}\n")
 
     def clear(self) -> None:
         """Remove the line from a terminal."""
@@ -50,7 +52,7 @@ class ProgressLine:
 def _write(text: str) -> None:
     with contextlib.suppress(OSError):  # nobody reads it
         if _handle is None:
-            sys.stderr.write(text)
+            unguarded(sys.stderr).write(text)
             sys.stderr.flush()
         else:
             os.write(_handle, text.encode())

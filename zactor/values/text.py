@@ -66,10 +66,24 @@ def lines_of(lines: Iterable[bytes]) -> Iterator[bytes]:
 _CONTROL_CHARACTERS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 """The control characters except tab and newline, and the marks that change the direction in which text is shown."""
 
+_COLOUR = r"(?:[34]8;5;\d{1,3}|[34]8;2(?:;\d{1,3}){3}|0?[0-4]|2[2-4]|[34][0-79]|(?:9|10)[0-7])"
+_ESCAPED_COLOURS = re.compile(rf"\\x1b(\[(?:{_COLOUR}(?:;{_COLOUR}){{0,8}})?m)")
+"""A sequence that sets only colours, weight, italics or underlining (ECMA-48, 8.3.117), as `harmless` escapes it."""
+
 
 def harmless(text: str) -> str:
     r"""Return a text that is safe to print: each character that would control a terminal is escaped, as in `\x1b`."""
     return _CONTROL_CHARACTERS.sub(lambda found: ascii(found[0])[1:-1], text)
+
+
+def harmless_output(text: str) -> str:
+    r"""Return `harmless(text)`, but with `\u009b` in place of `\x9b`, so that JSON keeps its values."""
+    return harmless(re.sub(r"[\x7f-\x9f]", lambda found: f"\\u{ord(found[0]):04x}", text))
+
+
+def with_colours(escaped: str) -> str:
+    """Give a text back the colours that `harmless` has escaped."""
+    return _ESCAPED_COLOURS.sub("\x1b\\1", escaped)
 
 
 def one_line(text: str) -> str:

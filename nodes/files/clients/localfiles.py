@@ -25,6 +25,7 @@ from zactor.storage.atomic import is_no_file
 from zactor.system.polling import becomes_readable
 from zactor.system.terminal import takes_escapes
 from zactor.units import format_size
+from zactor.values.terminal_guard import redraw_line
 from zactor.values.text import harmless, readable
 
 from .plans import LocalStat
@@ -318,13 +319,12 @@ def progress_bar(what: str, size: int | None, *, quiet: bool = False) -> Iterato
         nonlocal drawn
         if done - drawn >= BAR_STEP_BYTES or done == size:
             drawn = done
-            sys.stderr.write(f"\r{render_bar(label, done, size)}\x1b[K")
-            sys.stderr.flush()
+            redraw_line(render_bar(label, done, size))
 
     try:
         yield show
     finally:
-        sys.stderr.write("\r\x1b[K")
+        redraw_line("")
 
 
 def render_bar(what: str, done: int, size: int | None) -> str:

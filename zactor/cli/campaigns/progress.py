@@ -5,13 +5,14 @@ from __future__ import annotations
 import shutil
 import sys
 
+from zactor.values.terminal_guard import redraw_line
+
 
 def show_progress(text: str) -> None:
     """Replace the line of progress. Call `clear_progress` before any other output."""
     if sys.stderr.isatty():
         width = shutil.get_terminal_size().columns - 1  # a line that wraps could not be replaced
-        sys.stderr.write(f"\r{text[:width]}\x1b[K")
-        sys.stderr.flush()
+        redraw_line(text[:width])
 
 
 def clear_progress() -> None:

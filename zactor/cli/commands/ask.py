@@ -45,7 +45,7 @@ def show_answers(answers: list[ShownAnswer], as_json: bool) -> None:
     """Print a line for each answer."""
     for answer in answers:
         if answer.text is not None and not as_json:
-            typer.echo(answer.text)
+            typer.echo(answer.text, color=True)  # else typer removes escape sequences from the text for a pipe
         else:
             sys.stdout.write(answer.json + "\n")
     sys.stdout.flush()

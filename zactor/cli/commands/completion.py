@@ -15,6 +15,7 @@ from typing import Annotated, Any, NamedTuple
 
 import typer
 
+from zactor.cli.typer_internals import is_option
 from zactor.errors import UserError
 
 app = typer.Typer()
@@ -169,7 +170,7 @@ def _walk(command: Any, words: Iterable[str]) -> tuple[Any, CompletionLine, Any,
 
 
 def _arguments(command: Any) -> list[Any]:
-    return [each for each in command.params if each.param_type_name == "argument"]
+    return [each for each in command.params if not is_option(each)]
 
 
 def _name(parameter: Any) -> str:

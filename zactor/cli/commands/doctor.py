@@ -187,7 +187,7 @@ def _libraries(_folder: Path) -> Iterator[Finding]:
     for each in present:
         if lack := lack_of(each):
             user = f"the extra `{each.extras[0]}`" if each.extras else "zactor"
-            found.append(Finding("libraries", "wrong", f"{user} needs {lack}", install_command([each])))
+            found.append(Finding("libraries", "wrong", f"{user} needs {lack}", install_command([each.as_tested()])))
         elif is_newer_than_tested(each):
             text = f"{each.name} {installed_version(each)} is newer than {each.tested}, with which zactor is tested"
             command = f"{installer(shlex.quote(sys.executable))} '{each.name}=={each.tested}.*'"

@@ -40,6 +40,7 @@ from zactor.kernel.events import LEVELS
 from zactor.message import parse_id
 from zactor.tracing.w3c import trace_id_in
 from zactor.values.phrases import plural
+from zactor.values.terminal_guard import unguarded
 from zactor.values.text import did_you_mean
 
 app = typer.Typer()
@@ -125,7 +126,8 @@ def logs(
     for events in _followed(home, where, may_fit, run == "latest" and not request) if follow else _all(where, may_fit):
         for test in tests if request is None else (request.has, *tests):
             events = filter(test, events)
-        sys.stdout.writelines(screen.lines(events, times))
+        stream = sys.stdout if as_json else unguarded(sys.stdout)
+        stream.writelines(screen.lines(events, times))
         sys.stdout.flush()
         if follow and time.time_ns() > span.last_ns + WRITTEN_NS:
             break
@@ -302,4 +304,4 @@ def show_event(event: Event, as_json: bool) -> None:
     if as_json:
         print_json({"at_ns": time_ns(event)} | event)
     else:
-        sys.stdout.write(text_of(event, has_colours()))
+        unguarded(sys.stdout).write(text_of(event, has_colours()))

@@ -40,6 +40,7 @@ from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.formats.reports import ActorReport, HistogramReport, MeasuresReport, ProcessInspection
 from zactor.kernel.metrics import quantile
 from zactor.system.terminal import takes_escapes
+from zactor.values.terminal_guard import unguarded
 from zactor.values.text import harmless
 
 app = typer.Typer()
@@ -317,11 +318,11 @@ def _screen() -> Iterator[None]:
     keys = sys.stdin.fileno()
     before = termios.tcgetattr(keys)
     tty.setcbreak(keys)
-    sys.stdout.write(ALTERNATE)
+    unguarded(sys.stdout).write(ALTERNATE)
     try:
         yield
     finally:
-        sys.stdout.write(USUAL)
+        unguarded(sys.stdout).write(USUAL)
         sys.stdout.flush()
         termios.tcsetattr(keys, termios.TCSADRAIN, before)
 
@@ -335,11 +336,11 @@ def _draw(title: str, before: RunSample, now: RunSample, pattern: str | None) ->
         picture = Picture([], f"no node matches {pattern!r} any more")
     columns = size.columns - 1
     head = f"{title}  {time.strftime('%H:%M:%S')}  q ends it"
-    above = [*terminal.wrapped(head, columns), *terminal.wrapped(picture.sums, columns)]
+    above = [*terminal.wrapped(harmless(head), columns), *terminal.wrapped(harmless(picture.sums), columns)]
     lines = list(terminal.fitted(COLUMNS, [[*map(harmless, row)] for row in _cells(picture.rows)], columns))
     available = max(size.lines - len(above) - 1, 2)
     if len(lines) > available:
         lines[available - 1 :] = [f"... {len(lines) - available + 1} more; choose some with -n PATTERN"[:columns]]
     shown = [*above, *lines]
-    sys.stdout.write(HOME + "".join(f"{line}{REST_OF_LINE}\r\n" for line in shown) + REST_OF_SCREEN)
+    unguarded(sys.stdout).write(HOME + "".join(f"{line}{REST_OF_LINE}\r\n" for line in shown) + REST_OF_SCREEN)
     sys.stdout.flush()

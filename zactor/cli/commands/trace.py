@@ -36,6 +36,7 @@ from zactor.message import format_id, parse_id
 from zactor.recording.values import LostValue
 from zactor.tracing.w3c import trace_id_in
 from zactor.values.phrases import cut_after
+from zactor.values.terminal_guard import unguarded
 from zactor.values.text import did_you_mean, harmless, word
 
 app = typer.Typer()
@@ -281,7 +282,7 @@ def _show(top: Hop, number: int, traces: Traces) -> None:
         sys.stdout.write(f"{began}\n")
     columns = terminal.width()
     if columns is not None and max(map(len, table(COLUMNS, rows))) > columns:
-        sys.stdout.writelines(f"{line}\n" for row in rows for line in _stacked(row, columns))
+        unguarded(sys.stdout).writelines(f"{line}\n" for row in rows for line in _stacked(row, columns))
     else:
         print_table(COLUMNS, rows)
     left = len(folded[SHOWN_MAX:])

@@ -34,7 +34,7 @@ from zactor.system.terminal import RESET, is_service, shows_colours
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.values.event_names import PRINTED, own_name
-from zactor.values.text import harmless
+from zactor.values.text import harmless, with_colours
 
 END_S = 1.0
 """The longest wait for the last lines, when the topology has stopped."""
@@ -43,10 +43,6 @@ PAUSE_S = 0.05
 """Seconds between two readings of busy logs."""
 
 _LOG_NAME = re.compile(r"(.+?)(?:\.out)?(?:\.older)?\.jsonl")
-
-_COLOUR = r"(?:[34]8;5;\d{1,3}|[34]8;2(?:;\d{1,3}){3}|0?[0-4]|2[2-4]|[34][0-79]|(?:9|10)[0-7])"
-_ESCAPED_COLOURS = re.compile(rf"\\x1b(\[(?:{_COLOUR}(?:;{_COLOUR}){{0,8}})?m)")
-"""A sequence that sets only colours, weight, italics or underlining (ECMA-48, 8.3.117), as `harmless` escapes it."""
 
 BURST_LINES = 5_000
 LINES_PER_S = 500
@@ -200,7 +196,7 @@ def _line_of(event: Event, is_coloured: bool) -> str:
     """Return an event as `zactor logs` shows it. On a terminal, printed text keeps its colours."""
     line = text_of(event, is_coloured)
     if is_coloured and own_name(event) == PRINTED and "\x1b" in str(event.get("text")):
-        return _ESCAPED_COLOURS.sub("\x1b\\1", line.removesuffix("\n")) + RESET + "\n"
+        return with_colours(line.removesuffix("\n")) + RESET + "\n"
     return line
 
 

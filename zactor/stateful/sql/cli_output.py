@@ -35,6 +35,7 @@ from zactor.storage.atomic import write_output
 from zactor.system.files import SQLITE_NEEDS_A_NAME
 from zactor.system.terminal import takes_escapes
 from zactor.values.phrases import counted
+from zactor.values.terminal_guard import redraw_line
 from zactor.values.text import harmless, one_line
 from zactor.values.words import plain, to_json
 
@@ -186,14 +187,12 @@ class _ProgressBar:
         if total:
             filled = "#" * (BAR_WIDTH * min(count, total) // total)
             text = f"[{filled:.<{BAR_WIDTH}}] {count:,} of {max(count, total):,}"
-        sys.stderr.write(f"\r{node:.24} {text}\x1b[K")
-        sys.stderr.flush()
+        redraw_line(f"{node:.24} {text}")
 
     def clear(self) -> None:
         if self._next_s:
             self._next_s = 0.0
-            sys.stderr.write("\r\x1b[K")
-            sys.stderr.flush()
+            redraw_line("")
 
 
 def text_of(value: object) -> str:

@@ -25,6 +25,7 @@ from zactor.stateful.workflows.run_filter import FoundRun, RunSelection, find_ru
 from zactor.stateful.workflows.run_state import FORCED_MAX
 from zactor.system.terminal import takes_escapes
 from zactor.values.phrases import counted
+from zactor.values.terminal_guard import redraw_line
 from zactor.values.text import one_line
 
 BATCH_RUNS = 32
@@ -200,8 +201,7 @@ class ManyRuns:
 
     def _clear_progress(self) -> None:
         if self._is_terminal:
-            sys.stderr.write("\r\x1b[K")
-            sys.stderr.flush()
+            redraw_line("")
 
     def _sum_up(self, total: int) -> None:
         self._clear_progress()
