@@ -22,7 +22,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from tests.support import core_alone, invariants, shares, systems, user_modules
-from tests.support.choosing import COSTLY, KUBERNETES, QUICK, Part, gate_among, read_part, set_of
+from tests.support.choosing import COSTLY, KUBERNETES, QUICK, UNPINNED, Part, gate_among, read_part, set_of
 from tests.support.costs import Costs
 from zactor.live import masking
 from zactor.live.process import COLLECT_AFTER, calm_collector
@@ -32,6 +32,9 @@ gc.set_threshold(COLLECT_AFTER, 20, 100)  # already while tests are imported: se
 
 PART = pytest.StashKey[Part | str | None]()
 SET = pytest.StashKey[str | None]()
+
+EXTRA_TIMEOUT_S = 3 * 3600
+"""The time limit of a test outside the gate. Some of these run a whole set of tests. pyproject.toml limits the rest."""
 
 UNTIMED = settings(settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 
@@ -45,7 +48,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(f"--{QUICK}", action="store_true", help="run only the tests without a mark `costly` or `extra`")
     parser.addoption(f"--{COSTLY}", action="store_true", help="run only the tests with the mark `costly`")
     parser.addoption("--all", action="store_true", help="run also what takes minutes, or needs more programs")
-    parser.addoption("--part", help=f"run one part of the tests: 2/4, or {KUBERNETES}")
+    parser.addoption("--part", help=f"run one part of the tests: 2/4, {KUBERNETES} or {UNPINNED}")
     parser.addoption(
         "--invariants", choices=("all", "some", "none"), default="some", help="the turns after which rules are checked"
     )
@@ -123,6 +126,8 @@ def _is_in_part(file: Path, config: pytest.Config) -> bool:
     part = config.stash[PART]
     if part == KUBERNETES:
         return file.parent.name == KUBERNETES
+    if part == UNPINNED:
+        return file.stem == f"test_{UNPINNED}"
     return part is None or part.has(file.relative_to(config.rootpath).as_posix())
 
 
@@ -160,13 +165,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         wanted = [item for item in usable if item.get_closest_marker("cluster")]
     else:
         wanted = [item for item in usable if not item.get_closest_marker("cluster")]
-        if not config.getoption("--all"):
+        if not config.getoption("--all") and config.stash[PART] != UNPINNED:
             wanted = gate_among(wanted)
         if config.stash[SET]:
             wanted = [item for item in wanted if set_of(item) == config.stash[SET]]
     chosen = {*wanted, *_named(usable, config)}
     config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
     items[:] = [item for item in items if item in chosen]
+    if config.getoption("timeout") is None:
+        for item in set(items) - {each for each in gate_among(usable) if not each.get_closest_marker("cluster")}:
+            item.add_marker(pytest.mark.timeout(EXTRA_TIMEOUT_S))
 
 
 def _named(items: list[pytest.Item], config: pytest.Config) -> list[pytest.Item]:

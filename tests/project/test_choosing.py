@@ -155,7 +155,7 @@ def test_each_test_is_in_one_part_and_those_on_a_cluster_in_their_own(pytester, 
 
 @pytest.mark.parametrize("part", ["0/4", "5/4", "2", "k8s", ""])
 def test_an_unknown_part_names_the_known_ones(run, part):
-    assert "1/N to N/N for any N, such as 2/4, and kubernetes" in run(f"--part={part}").stderr.str()
+    assert "1/N to N/N for any N, such as 2/4, kubernetes and unpinned" in run(f"--part={part}").stderr.str()
 
 
 @pytest.mark.parametrize(
@@ -168,6 +168,7 @@ def test_an_unknown_part_names_the_known_ones(run, part):
         ("--collect-only", False),
         ("--part=2/4", False),
         ("--part kubernetes", False),
+        ("--part unpinned", False),
         ("-k word", False),
         ("tests/test_units.py::test_one", False),
         (str(ROOT / "tests"), False),

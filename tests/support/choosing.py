@@ -28,6 +28,11 @@ COSTLY = "costly"
 KUBERNETES = "kubernetes"
 """The part with the tests that start a cluster. A cluster needs the whole machine, so no other part has them."""
 
+UNPINNED = "unpinned"
+"""The part that installs the wheel with today's newest libraries. `--all` has it, too; the gate never has."""
+
+NAMED_PARTS = (KUBERNETES, UNPINNED)
+
 
 class Part(NamedTuple):
     """One of `count` parts, numbered from 1."""
@@ -41,13 +46,13 @@ class Part(NamedTuple):
 
 
 def read_part(text: str) -> Part | str:
-    """Return the part that `--part` names: a `Part`, or `KUBERNETES`."""
-    if text == KUBERNETES:
-        return KUBERNETES
+    """Return the part that `--part` names: a `Part`, or one of `NAMED_PARTS`."""
+    if text in NAMED_PARTS:
+        return text
     numbers = re.fullmatch(r"([0-9]{1,3})/([0-9]{1,3})", text)
     if numbers is None or not 1 <= int(numbers[1]) <= int(numbers[2]):
         raise pytest.UsageError(
-            f"there is no part {text!r}: the parts are 1/N to N/N for any N, such as 2/4, and {KUBERNETES}"
+            f"there is no part {text!r}: the parts are 1/N to N/N for any N, such as 2/4, {KUBERNETES} and {UNPINNED}"
         )
     return Part(int(numbers[1]), int(numbers[2]))
 

@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.choosing import COSTLY, KUBERNETES, QUICK
+from tests.support.choosing import COSTLY, KUBERNETES, NAMED_PARTS, QUICK, UNPINNED
 from zactor.system.own_process import adopt_orphans
 from zactor.system.processes import own_processes
 
@@ -33,6 +33,7 @@ A change lands when `bin/test` and `bin/test --costly` pass. `.ci/run` calls bot
   --all                    everything, also the tests with the mark `extra`: they are slow, or need more programs
   --part 2/4               the second of four parts; the gates run with the first
   --part {KUBERNETES}        the tests on a Kubernetes of three computers, which no other run has
+  --part {UNPINNED}          the wheel with today's newest libraries, outside the checkout; --all has it, too
   --rewrite                write golden files and the counters again, in place of comparing with them
   --invariants all         check the rules of zactor's classes after each turn, and not only after some
   -n 0                     one process, for a debugger
@@ -73,7 +74,7 @@ class Choice(NamedTuple):
     @property
     def is_quick_by_default(self) -> bool:
         """Whether nothing says which tests are wanted. Whoever names a file or a word gets its costly tests, too."""
-        return not self.set_flag and not self.names_tests and self.part != KUBERNETES
+        return not self.set_flag and not self.names_tests and self.part not in NAMED_PARTS
 
 
 def read_choice(words: list[str]) -> Choice:
@@ -117,7 +118,7 @@ def pytest_command(words: list[str], choice: Choice) -> list[str]:
     """
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     spare = 2 if choice.set_flag == f"--{COSTLY}" else 1
-    workers = 0 if choice.part == KUBERNETES else min(WORKERS_MAX, cores) + spare
+    workers = 0 if choice.part in NAMED_PARTS else min(WORKERS_MAX, cores) + spare
     default_set = [f"--{QUICK}"] if choice.is_quick_by_default else []
     return [str(TOOLS / "pytest"), f"--numprocesses={workers}", "--dist=worksteal", *default_set, *words]
 
