@@ -392,6 +392,9 @@ class PtpClock(Actor):
         elif self._measured_leap and not parent.leap and not self._estimator.is_ready:
             # Only an estimate sets the timer for a leap second, so this one has passed without `_end_leap`.
             self._estimator = self._estimator.anew()
+        if self._leaps.forget_missed(parent):
+            self._estimator = self._estimator.anew()
+            self._servo = PiServo()
         self._measured_leap = parent.leap
         self._round_trip_ns = measurement.exchange.delay_ns
         self._has_progress = True
@@ -435,6 +438,12 @@ class PtpClock(Actor):
 
         An estimate more than `step_max` from the last accepted estimate is refused, and the port becomes UNCALIBRATED.
         """
+        age_ns = new.raw_ns - self._announced_ns + self._round_trip_ns
+        is_widened = self._leaps.find_missed(parent, new, age_ns, is_first=self._steering is None)
+        if is_widened:
+            because = "the master still announces a leap second after the end of a month, so its UTC offset may be old"
+            self.log.warning("leap_disputed", because=because, rule="IEEE 1588-2019 9.4")
+        new = self._leaps.with_missed(new)
         step = step_between(self._steering or self._published, new)  # `_published`: its own time as a master
         was_refused = bool(self._refusal)
         self._refusal = ""
@@ -451,9 +460,9 @@ class PtpClock(Actor):
             self._do(self._core.on_refused())
             return
         self._steering = new
-        self._publish(new, is_step=step is not None)
+        self._publish(new, is_step=step is not None or is_widened)
         self._do(self._core.on_calibrated())
-        self._do(self._leaps.schedule(parent, new, new.raw_ns - self._announced_ns + self._round_trip_ns))
+        self._do(self._leaps.schedule(parent, new, age_ns))
         self._core.leap = self._leaps.flags
         if self._leaps.is_due(new):
             self._begin_leap()

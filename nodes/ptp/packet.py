@@ -43,7 +43,10 @@ UTC_OFFSET_VALID = 0x0004
 PTP_TIMESCALE = 0x0008
 
 UTC_OFFSET_S = 37
-"""TAI minus UTC since 2017. It is assumed for a master that sends TAI without a valid currentUtcOffset."""
+"""TAI minus UTC since 2017. It is assumed for a master that sends TAI without a credible currentUtcOffset."""
+
+CREDIBLE_OFFSETS_S = range(UTC_OFFSET_S, 2 * UTC_OFFSET_S)
+"""The offsets that count without the flag "valid", which ptp4l does not set. Others are outdated, or garbage."""
 
 SECONDS_MAX = 1 << 33
 """The year 2242. Later timestamps are refused, since their nanoseconds would soon overflow 63 bits."""
@@ -191,7 +194,7 @@ def _announce(packet: bytes, header: _Header, source: PortIdentity) -> Announce:
     utc_offset_s, priority1, clock_class, accuracy, variance, priority2, grandmaster, steps, _ = body
     if not header.flags & PTP_TIMESCALE:
         utc_offset_s = 0
-    elif not header.flags & UTC_OFFSET_VALID:
+    elif not header.flags & UTC_OFFSET_VALID and utc_offset_s not in CREDIBLE_OFFSETS_S:
         utc_offset_s = UTC_OFFSET_S
     return Announce(
         source=source,

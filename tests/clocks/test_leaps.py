@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
 import pytest
 
 from nodes.ntp.client import NtpClient
@@ -15,6 +16,7 @@ from tests.clocks.trials.outside import FIRST, MIDDLE, MIDNIGHT_NS, Calendar, Ou
 from tests.support.trials import verdict_of
 from zactor.clocks.leaps import DAY_NS, DELETE, INSERT, LeapSecond, agreed_leap, end_of_day, ends_month
 from zactor.clocks.status import Status
+from zactor.sansio.effects import Send
 from zactor.sim.heap import SECOND_NS, WALL_NS
 from zactor.testing import Simulated
 
@@ -222,6 +224,51 @@ def test_a_ptp_clock_that_starts_just_after_a_leap_second_knows_that_the_offset_
     pass_midnight(simulated, Calendar(FIRST, -1), "clock", until_s=14)
 
     assert leaps(simulated, "clock") == [-1]
+
+
+class StuckMaster(OutsideMaster):
+    """Has the right UTC offset, and its flag from `since_s` on for ever."""
+
+    since_s: int = 0
+
+    def _flagged(self, send: Send) -> Send:
+        send = super()._flagged(send)
+        if not isinstance(send.message, Announce):
+            return send
+        is_set = self.clock.machine()[1] - WALL_NS >= self.since_s * SECOND_NS
+        return Send(send.target, msgspec.structs.replace(send.message, leap=self.flag if is_set else 0))
+
+
+@pytest.mark.parametrize(("by_s", "flag"), [(-1, INSERT), (1, DELETE), (0, INSERT)])
+@pytest.mark.parametrize(("master", "late"), [(OutsideMaster, "12s"), (StuckMaster, "0s")])
+def test_a_ptp_clock_that_starts_under_an_old_flag_holds_both_times_until_it_is_cleared(
+    simulated: Simulated, by_s: int, flag: int, master: type[OutsideMaster], late: str
+) -> None:
+    calendar = Calendar(FIRST, by_s)
+    simulated.add("master", master, by_s=by_s, flag=flag, late=late, **PTP)
+    simulated.run(MIDNIGHT_NS / 1e9 + 3)
+    simulated.add("clock", PtpClock, slave_only=True, steers=True, **PTP)
+    clock = simulated.kernel("clock").clock
+    simulated.until(lambda: clock.steering is not None)
+    assert not by_s or abs(clock.time_ns() - calendar.utc_ns(WALL_NS + simulated.now_ns)) < SECOND_NS // 10
+
+    pass_midnight(simulated, calendar, "clock", until_s=17)
+
+    assert leaps(simulated, "clock") == ["disputed"]
+    assert is_exact(simulated, "clock") == (master is OutsideMaster)
+
+
+@pytest.mark.parametrize(("by_s", "since_s", "logged"), [(-1, 0, [-1]), (0, 16, [])], ids=["left over", "too early"])
+def test_a_ptp_clock_that_knows_the_offset_of_the_day_stays_exact_under_a_flag(
+    simulated: Simulated, by_s: int, since_s: int, logged: list[Any]
+) -> None:
+    simulated.add("master", StuckMaster, by_s=by_s, flag=INSERT, since_s=since_s, **PTP)
+    simulated.add("clock", PtpClock, slave_only=True, steers=True, **PTP)
+
+    pass_midnight(simulated, Calendar(FIRST, by_s), "clock")
+
+    assert leaps(simulated, "clock") == logged
+    assert is_exact(simulated, "clock")
 
 
 @pytest.mark.parametrize("lost_from_s", [0.5, 0.9])

@@ -57,7 +57,11 @@ class LeapSecond(NamedTuple):
         return max(0, left_ns - left_ns // STEADY)  # the upper bound runs faster than the raw clock
 
     def applied(self, steering: Steering, raw_ns: int) -> Steering:
-        """Return an estimate in holdover, with the guess moved, whose bounds hold with and without the leap second."""
+        """Return the result of `widened`, in holdover."""
+        return self.widened(steering, raw_ns).in_holdover()
+
+    def widened(self, steering: Steering, raw_ns: int) -> Steering:
+        """Return an estimate with the guess moved, whose bounds hold with and without the leap second."""
         bounds = steering.interval(raw_ns)
         return Steering(
             raw_ns=raw_ns,
@@ -66,7 +70,7 @@ class LeapSecond(NamedTuple):
             latest_ns=bounds.latest + self._possible_ns(DELETE),
             frequency_ppb=steering.frequency_ppb,
             fresh_ns=steering.fresh_ns,
-        ).in_holdover()
+        )
 
     def event(self, source: str, rule: str) -> tuple[str, dict[str, Any]]:
         """Return the name and the fields of the log event for the begin of the leap second."""

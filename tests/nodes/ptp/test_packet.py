@@ -97,6 +97,9 @@ def test_ptp4l_asks_as_we_do() -> None:
         (0, 37, 0),  # ptp4l with stamps of software: it has UTC, and says by how much others are ahead
         (PTP_TIMESCALE | UTC_OFFSET_VALID, 36, 36),
         (PTP_TIMESCALE, 0, 37),
+        (PTP_TIMESCALE, 36, 37),
+        (PTP_TIMESCALE, 38, 38),  # ptp4l does not set the flag
+        (PTP_TIMESCALE, 32767, 37),
     ],
 )
 def test_7_2_how_far_a_master_is_ahead_of_utc(flags: int, told_s: int, ahead_s: int) -> None:
