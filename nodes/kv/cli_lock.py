@@ -21,7 +21,7 @@ from contextlib import closing, suppress
 from zactor.errors import AskTimeout, Failure, UserError
 from zactor.live.orphans import end_all
 from zactor.system.own_process import adopt_orphans
-from zactor.system.processes import ChildProcess, Pidfd, ProcessTable, is_marked, next_ended_child, parent_of
+from zactor.system.processes import ChildProcess, ProcessTable, is_marked, next_ended_child, open_process, parent_of
 from zactor.system.support import require_linux
 
 from .client import HeldLease, KvClient, LeaseLost
@@ -238,7 +238,7 @@ class LockedCommand:
         """Send SIGTERM to the command and all its descendants."""
         self._signal(signal.SIGTERM)
         for pid in self._others():
-            with suppress(OSError), closing(Pidfd(pid)) as process:
+            with suppress(OSError), closing(open_process(pid)) as process:
                 if self._belongs(pid):  # checked again: the process id may have been reused meanwhile
                     process.kill(signal.SIGTERM)
 

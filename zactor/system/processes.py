@@ -2,7 +2,8 @@
 
 A process id may belong to a new process by the time the id is used. Linux prevents that: a pidfd names one process for
 ever, and a child can be waited for without freeing its id. Python on macOS has neither. There an id is used only right
-after a check. macOS gives ids out in a cycle of 99,999, so no id comes back within that moment.
+after a check. macOS gives ids out in a cycle of 99,999, so no id comes back within that moment. gVisor and
+Linux before 5.3 have no pidfd either, and get the same treatment.
 """
 
 from __future__ import annotations
@@ -52,20 +53,20 @@ class Pidfd:
 
 
 class ProcessById:
-    """A process that is known only by its id, with the methods of `Pidfd`, for systems other than Linux."""
+    """A process that is known only by its id, with the methods of `Pidfd`, for systems without a pidfd."""
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
 
-    def kill(self) -> None:
-        """Send SIGKILL to the process. Raises `OSError`."""
-        os.kill(self._pid, signal.SIGKILL)
+    def kill(self, number: int | None = None) -> None:
+        """Send a signal, by default SIGKILL, to the process. Raises `OSError`."""
+        os.kill(self._pid, signal.SIGKILL if number is None else number)
 
     def wait(self, timeout_s: float) -> None:
         """Wait until the process has ended, for `timeout_s` at most."""
         until_s = time.monotonic() + timeout_s
         with contextlib.suppress(OSError):
-            while time.monotonic() < until_s:
+            while time.monotonic() < until_s and _state_of(self._pid) != b"Z":
                 os.getsid(self._pid)  # unlike kill(2), it fails on macOS for a process that waits to be reaped
                 time.sleep(LOOK_S)
 
@@ -75,7 +76,12 @@ class ProcessById:
 
 def open_process(pid: int) -> Pidfd | ProcessById:
     """Return a handle by which any process, child or not, can be killed or waited for. Raises `OSError`."""
-    return Pidfd(pid) if IS_LINUX else ProcessById(pid)
+    try:
+        return Pidfd(pid)
+    except OSError as error:
+        if error.errno not in (errno.ENOSYS, errno.EPERM):  # a container's filter of system calls may give the second
+            raise
+        return ProcessById(pid)
 
 
 class ChildProcess:
@@ -166,9 +172,13 @@ def parent_of(pid: int) -> int:
 
 def is_stopped(pid: int) -> bool:
     """Return whether a process is stopped, as by Ctrl-Z or SIGSTOP. False if the process is gone, and off Linux."""
+    return _state_of(pid) == b"T"
+
+
+def _state_of(pid: int) -> bytes:
     with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[:1] == [b"T"]
-    return False
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].lstrip()[:1]
+    return b""
 
 
 def command_line_of(pid: int) -> list[str]:
@@ -181,12 +191,22 @@ def own_processes() -> list[ListedProcess]:
     if not IS_LINUX:
         return _ps(shows_environment=False)
     found = []
+    namespace = _own_pid_namespace()
     for pid in ProcessTable().pids:
         with contextlib.suppress(OSError):  # the process has ended, or belongs to another user
-            shares_ids = os.readlink(f"/proc/{pid}/ns/pid") == os.readlink("/proc/self/ns/pid")
+            shares_ids = not namespace or os.readlink(f"/proc/{pid}/ns/pid") == namespace
             if shares_ids and os.stat(f"/proc/{pid}").st_uid == os.getuid():
                 found.append(ListedProcess(pid, parent_of(pid), command_line_of(pid)))
     return found
+
+
+def _own_pid_namespace() -> str:
+    """Return the name of this process's pid namespace, or "" without one. gVisor invents a name for each link."""
+    with contextlib.suppress(OSError):
+        name = os.readlink("/proc/self/ns/pid")
+        if name == os.readlink("/proc/thread-self/ns/pid"):
+            return name
+    return ""
 
 
 def _ps(*, shows_environment: bool) -> list[ListedProcess]:

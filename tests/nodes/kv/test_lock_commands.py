@@ -213,7 +213,7 @@ class System:
         for module, name, stand_in in (
             (cli_lock, "ProcessTable", lambda: self),
             (cli_lock, "ChildProcess", lambda _pid: self),
-            (cli_lock, "Pidfd", partial(Handle, self)),
+            (cli_lock, "open_process", partial(Handle, self)),
             (cli_lock, "parent_of", lambda pid: self.parents.get(pid, 0)),
             (cli_lock, "is_marked", lambda pid, _marks: pid == MARKED),
             (cli_lock, "next_ended_child", lambda: self.ended.pop(0)),
@@ -279,7 +279,7 @@ def test_a_stranger_that_has_got_the_id_of_a_subprocess_is_not_terminated() -> N
 
     with pytest.MonkeyPatch.context() as patch:
         system = System(patch)
-        patch.setattr(cli_lock, "Pidfd", reused)
+        patch.setattr(cli_lock, "open_process", reused)
 
         cli_lock.LockedCommand(["job"], {}).terminate()
 
