@@ -221,6 +221,7 @@ def system(monkeypatch) -> Mock:
     system.configure_mock(getaddrinfo=lambda *place, flags: [[place]], if_nameindex=lambda: [(1, "eth")])
     for name, fake in {"socket": system, "asyncio": Mock(), "raw_ns": lambda: system.now_ns, "IS_LINUX": True}.items():
         monkeypatch.setattr(live_datagrams, name, fake)
+    monkeypatch.setattr(live_datagrams, "has_udp_option", lambda *_: True)
     return system
 
 

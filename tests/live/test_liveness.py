@@ -12,6 +12,7 @@ import pytest
 
 from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
+from tests.system.counters import has_counters as has_counters
 from zactor import Actor, Bulk, Message, Ref, on
 from zactor.errors import ConnectionLost
 from zactor.kernel.cell import Wait
@@ -79,6 +80,16 @@ def test_only_the_accepting_side_judges_the_connections_of_a_session(is_own: boo
     wires.run(200)
 
     assert wires.ended == ({} if is_own else {MAIL: (5, "")})
+
+
+@pytest.mark.parametrize(("silence_ms", "timeouts_ms"), [(5000, [5000, 5000, 69_000]), (0, [0, 0, 0])])
+def test_without_counters_only_libzmq_judges_a_silence(silence_ms: int, timeouts_ms: list[int]) -> None:
+    liveness = Liveness(silence_ms, lambda _descriptor: 0, lambda _source: True, has_counters=False)
+    liveness.add(WatchedConnection(CONTROL, 0, is_own=False))
+
+    assert not any(liveness.look() for _ in range(100))
+    assert [liveness.ping_timeout_ms(lane) for lane in range(3)] == timeouts_ms
+    assert Wires().liveness.ping_timeout_ms(0) == 0
 
 
 def test_without_a_silence_a_session_keeps_its_silent_connection() -> None:
@@ -263,6 +274,24 @@ async def test_a_peer_that_is_cut_off_within_a_frame_loses_its_session_and_its_c
 
         assert isinstance(await asked, ConnectionLost)
         await eventually_in_loop(lambda: not pair.far.kernel.peers.sources and not pair.far.sockets._callers)
+
+
+@pytest.mark.live
+@pytest.mark.extra
+@pytest.mark.usefixtures("has_counters")
+@in_loop
+async def test_a_healthy_link_outlasts_the_silence_and_a_cut_one_is_lost_and_made_again() -> None:
+    async with pair_of("near") as pair:
+        assert await pair.ask(Render()) == 0
+        connections = set(pair.far.sockets._tcp.liveness.connections.values())
+
+        await asyncio.sleep(2 * SILENCE_S)
+
+        assert connections <= set(pair.far.sockets._tcp.liveness.connections.values())
+        count = len(pair.relay.writers)
+        pair.relay.is_cut = True
+        assert isinstance(await pair.ask(Render()), ConnectionLost)
+        await eventually_in_loop(lambda: not pair.far.kernel.peers.sources and len(pair.relay.writers) > count)
 
 
 @pytest.mark.live

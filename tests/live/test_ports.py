@@ -85,6 +85,28 @@ def program(context: zmq.Context[Any]) -> Iterator[zmq.Socket[bytes]]:
         yield made
 
 
+@pytest.mark.parametrize("is_paced", [False, True])
+@in_loop
+async def test_without_glibc_ipc_is_refused_for_a_paced_port_and_else_gets_a_warning(
+    runtime: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_paced: bool
+) -> None:
+    monkeypatch.setattr(ports, "names_unix_peers", lambda: False)
+    listener = Listener(is_paced=is_paced)
+    by_tcp = await listener.listen("tcp://127.0.0.1:*")
+    by_ipc = await listener.listen(f"ipc://{runtime}/port")
+    listener.ports.close()
+
+    assert (isinstance(by_tcp, Refused), isinstance(by_ipc, Refused)) == (False, is_paced)
+    assert "use tcp://" in (str(by_ipc) if is_paced else caplog.text)
+
+
+@in_loop
+async def test_a_pyzmq_whose_frames_have_no_properties_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zmq.backend, "Frame", object)
+
+    assert "cffi" in str(await Listener().listen("tcp://127.0.0.1:*"))
+
+
 @in_loop
 async def test_a_file_of_that_name_stays_what_it_is(runtime: Path) -> None:
     notes = runtime / "notes.txt"

@@ -15,6 +15,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S
 from tests.nodes.gateway.serving import make_certificate
+from tests.system.counters import has_counters as has_counters
 from zactor.live.listeners import listen
 from zactor.servers.http import connection as httpconnection
 from zactor.servers.http import readers as httpreaders
@@ -285,6 +286,7 @@ def test_a_stop_serves_a_connection_that_was_made_and_waits_for_a_reader(monkeyp
 
 # --- slow readers
 @pytest.mark.parametrize("way", ["kept", "closing", "tls", "websocket"])
+@pytest.mark.usefixtures("has_counters")
 def test_a_steady_reader_gets_all_and_one_that_stops_is_ended_alone_with_a_log_line(way, monkeypatch, tmp_path):
     monkeypatch.setattr(httpserver, "TICK_S_MAX", 0.0)  # the time of the readers passes only as this test says
     tls = trust = None
@@ -328,6 +330,7 @@ def test_a_websocket_whose_client_is_dead_ends_although_nobody_answers_the_close
     serving(test, read_certificate(tmp_path / "tls.pem", tmp_path / "tls.key"))
 
 
+@pytest.mark.usefixtures("has_counters")
 def test_a_websocket_stays_while_its_answer_to_a_ping_waits_behind_a_long_frame():
     async def test(running):
         running.server.config.ws_ping_interval = running.server.config.ws_ping_timeout = 1000

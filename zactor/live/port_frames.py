@@ -49,7 +49,7 @@ def receive(
         while Bare.get(socket, MORE):
             message.append(Bare.recv(socket))
         if sender is None or not (is_unique or _is_from(sender, first)):
-            return message, int(first.get(zmq.SRCFD)), _user_of(first)
+            return message, _descriptor_of(first), _user_of(first)
         message[0] = sender.name
         if len(message) > parts_max:
             return message, None, ""
@@ -61,6 +61,13 @@ def _is_from(sender: KnownSender, frame: zmq.Frame) -> bool:
     if sender.descriptor != frame.get(zmq.SRCFD):
         return False
     return sender.user is None or sender.user == _user_of(frame)
+
+
+def _descriptor_of(frame: zmq.Frame) -> int:
+    try:
+        return int(frame.get(zmq.SRCFD))
+    except zmq.ZMQError:  # see `names_unix_peers`
+        return -1
 
 
 def _user_of(frame: zmq.Frame) -> str:

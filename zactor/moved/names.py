@@ -168,7 +168,7 @@ MOVED_NAMES: dict[str, dict[str, str]] = {
     },
     "zactor.live.doorkeeper": {"zactor.live.net.transport": "INTRODUCED_S STRANGERS_MAX"},
     "zactor.live.host": {"zactor.storage.statefolder": "STATE_FORMAT STATE_NOTE StateNote"},
-    "zactor.live.net.tcp": {"zactor.moved.retired": "NOWHERE SHUT_OUT TTL_MS_MAX"},
+    "zactor.live.net.tcp": {"zactor.moved.retired": "NOWHERE SHUT_OUT"},
     "zactor.live.orphans": {"zactor.system.processes": "Pidfd is_marked"},
     "zactor.live.process": {
         "zactor.system.own_process": "die_with_parent",

@@ -8,5 +8,4 @@ POLL_S_MAX = 0.5
 
 SHUT_OUT = ""
 NOWHERE = -1
-TTL_MS_MAX = 65_535
-"""Two marks of the transport by TCP, and the longest validity of its pings, which now have none."""
+"""Two marks of the transport by TCP."""

@@ -251,12 +251,14 @@ class PlainRouterServer:
         while client.backlog:
             [content] = client.backlog[0]
             try:
-                client.written += client.socket.send(memoryview(content)[client.written :], QUIET)
+                sent_bytes = client.socket.send(memoryview(content)[client.written :], QUIET)
             except BlockingIOError:
                 return False
             except OSError:
                 self._end(client)
                 return False
+            client.written += sent_bytes
+            client.handed_bytes += sent_bytes
             if client.written < len(content):
                 return False
             client.backlog.popleft()

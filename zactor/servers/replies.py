@@ -11,17 +11,28 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.kernel.connections import progress
 from zactor.kernel.connections.progress import ReaderProgress
+from zactor.system.probes import has_tcp_counters
 from zactor.system.sockets import tcp_counters
+
+if TYPE_CHECKING:
+    from zactor.live.port_readers import WrittenFlag
 
 FULL_BYTES = 64 << 20
 """While all backlogs together are larger than this, the gateway takes no large answers from nodes."""
 
 JUDGE_S = 1.0
 """Seconds between two checks of the clients that have a backlog."""
+
+
+class ReplyMark(NamedTuple):
+    """A reply of which libzmq reports by `flag` that it has left the queue, and so have all earlier replies."""
+
+    flag: WrittenFlag
+    size_bytes: int
 
 
 class RouterClient:
@@ -32,10 +43,13 @@ class RouterClient:
         "backlog",
         "backlog_bytes",
         "descriptor",
+        "handed_bytes",
         "identity",
         "is_open",
         "is_req",
         "key",
+        "mark",
+        "unseen_bytes",
         "unsent",
         "work",
     )
@@ -51,6 +65,10 @@ class RouterClient:
         self.backlog_bytes = 0
         self.unsent = 0  # bytes given to libzmq that the other side may not have
         self.acked = 0  # TCP's count of delivered bytes when `unsent` was last corrected
+        # These stand in for TCP's counter, on a system that has none.
+        self.handed_bytes = 0  # all bytes that the router has got rid of
+        self.unseen_bytes = 0  # what the client may have to read before `handed_bytes` grows again
+        self.mark: ReplyMark | None = None  # the last reply that has filled libzmq's queue
 
 
 class WaitingReplies:
@@ -63,6 +81,7 @@ class WaitingReplies:
         self._loop = asyncio.get_running_loop()
         self._on_slow = on_slow
         self._on_full = on_full
+        self._has_counters = has_tcp_counters()
         self.size = 0
         self._readers: dict[RouterClient, ReaderProgress | None] = {}  # None until the first check
         self._timer: asyncio.TimerHandle | None = None
@@ -89,10 +108,10 @@ class WaitingReplies:
         self._timer = None
         now_ns = time.monotonic_ns()
         for client, reader in list(self._readers.items()):
-            taken_bytes = tcp_counters(client.descriptor).delivered_bytes
+            taken_bytes = tcp_counters(client.descriptor).delivered_bytes if self._has_counters else client.handed_bytes
             if reader is None:
                 self._readers[client] = ReaderProgress(now_ns, taken_bytes, progress.PATIENCE_NS)
-            elif reader.is_too_slow(now_ns, taken_bytes):
+            elif reader.is_too_slow(now_ns, taken_bytes, client.unseen_bytes):
                 self._on_slow(client, reader.because(client.backlog_bytes))
         if self._readers:
             self._timer = self._timer or self._loop.call_later(JUDGE_S, self._judge)

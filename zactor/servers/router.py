@@ -5,6 +5,9 @@ Gateways with keys use this router, and all other gateways use `plain_router.py`
 libzmq limits messages, and not bytes: it collects the frames of an endless message, and queues large answers for a
 client that does not read. Both show in the counters that Linux keeps of each TCP connection. So this module reads
 the counters, and closes a connection that holds too much.
+
+On a system without these counters, the reply that fills a client's queue is a mark, as in `live/port_readers.py`.
+Nothing shows an endless message there.
 """
 
 from __future__ import annotations
@@ -23,11 +26,13 @@ from zactor.kernel.connections.rights import Rights
 from zactor.live.net.curve import Admission, KeyPair, secure
 from zactor.live.net.curve import new_secret as new_secret
 from zactor.live.net.openfiles import raise_limit
-from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor
+from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor, require_properties
+from zactor.live.port_frames import best_functions
 from zactor.message import MESSAGE_SIZE_MAX
+from zactor.servers.replies import ReplyMark, WaitingReplies
 from zactor.servers.replies import RouterClient as RouterClient
-from zactor.servers.replies import WaitingReplies
 from zactor.system import own_process
+from zactor.system.probes import has_tcp_counters
 from zactor.system.sockets import tcp_counters
 
 CONNECTIONS_MAX = 2000
@@ -114,6 +119,8 @@ class RouterServer:
     on_full: Callable[[bool], None]
 
     def __init__(self, listener: socket.socket, secret: str, on_refused: Callable[[str, str], None]) -> None:
+        require_properties()
+        self._has_counters = has_tcp_counters()
         self._loop = asyncio.get_running_loop()
         self._on_refused = on_refused
         self._family = listener.family
@@ -361,9 +368,7 @@ class RouterServer:
         A message for a client that has gone is dropped, and the result is True.
         """
         if client.unsent >= UNSENT_BYTES:
-            acked = tcp_counters(client.descriptor).delivered_bytes
-            client.unsent = max(0, client.unsent - max(0, acked - client.acked))
-            client.acked = acked
+            _correct_unsent(client)
             if client.unsent >= UNSENT_BYTES:
                 return False
         if client.identity[0]:  # the client chose this identity, and a new client may have chosen the same
@@ -381,9 +386,17 @@ class RouterServer:
             return True
         for frame in frames[:-1]:
             Bare.send(router, frame, _SNDMORE)
-        Bare.send(router, frames[-1], _NOBLOCK)
         client.unsent += len(frames[-1])
+        if self._has_counters or client.unsent < UNSENT_BYTES:
+            Bare.send(router, frames[-1], _NOBLOCK)
+        else:
+            self._send_mark(client, frames[-1])
         return True
+
+    def _send_mark(self, client: RouterClient, last: bytes) -> None:
+        # With keys, libzmq reports a mark once it is encrypted. So the client may still be reading the mark before.
+        client.unseen_bytes = max(len(last), 0 if client.mark is None else client.mark.size_bytes)
+        client.mark = ReplyMark(best_functions().send_mark(self._socket, last), len(last))
 
     def _offer_again(self, pause_s: float) -> None:
         """Send backlogs. A timer calls this, since libzmq does not say which connection has room."""
@@ -400,6 +413,17 @@ class RouterServer:
         is_stalled = self._replies.size == before and not has_emptied_a_backlog
         pause_s = RETRY_S.after(pause_s) if is_stalled else RETRY_S.first
         self._retry = self._loop.call_later(pause_s, self._offer_again, pause_s) if self._blocked else None
+
+
+def _correct_unsent(client: RouterClient) -> None:
+    """Subtract the bytes that have left a client's full queue: by its mark if it has one, or else by TCP's counter."""
+    if client.mark is None:
+        acked = tcp_counters(client.descriptor).delivered_bytes
+        client.unsent = max(0, client.unsent - max(0, acked - client.acked))
+        client.acked = acked
+    elif client.mark.flag.done:
+        client.handed_bytes += client.unsent
+        client.unsent = 0
 
 
 def _property(frame: Any, name: str) -> str:

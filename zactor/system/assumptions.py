@@ -17,7 +17,7 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from zactor.system import files, machine, processes, sockets
+from zactor.system import files, machine, probes, processes, sockets
 from zactor.system.polling import HUP, IN, Poller
 from zactor.system.support import IS_LINUX
 
@@ -54,7 +54,7 @@ def _unix_sockets(folder: Path) -> None:
         client.connect(address)
         server, _ = listener.accept()
         with server:
-            expect("the peer", sockets.peer_pid(client), os.getpid())
+            expect("the peer", sockets.peer_pid(client), os.getpid() if sockets.knows_peers() else 0)
             socket.send_fds(server, [b"0"], [listener.fileno()])
             _, handles, _, _ = socket.recv_fds(client, 1, 1)
         expect("passed files", len(handles), 1)
@@ -83,7 +83,7 @@ def _polling(_folder: Path) -> None:
 
 
 def _tcp(_folder: Path) -> None:
-    """a connection counts its bytes"""
+    """a connection's counts of bytes are right, if the system keeps any"""
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         socket.create_connection(listener.getsockname(), PATIENCE_S) as client,
@@ -95,7 +95,8 @@ def _tcp(_folder: Path) -> None:
             client.recv(300)
             client.sendall(bytes(70))  # this packet also acknowledges the 300 bytes
             server.recv(70)
-            expect("counters", sockets.tcp_counters(server.fileno()), sockets.TcpCounters(300, 70))
+            if probes.has_tcp_counters():
+                expect("counters", sockets.tcp_counters(server.fileno()), sockets.TcpCounters(300, 70))
 
 
 def _subprocesses(_folder: Path) -> None:

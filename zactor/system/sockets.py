@@ -11,6 +11,7 @@ import stat
 import struct
 import sys
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,12 +36,24 @@ _credentials = struct.Struct("iII")  # struct ucred of unix(7): process, user, g
 _SO_ATTACH_FILTER = 26
 _DROP = array.array("B", struct.pack("HBBI", 6, 0, 0, 0))  # linux/filter.h: the program `ret #0`
 _DROP_ALL = struct.pack("HP", 1, _DROP.buffer_info()[0])
+_OPTION_BYTES = 8  # room for a number, or for that program
 
 _descriptor = struct.Struct("i")
 _DESCRIPTORS_BYTES = 64  # room for a header and a few descriptors; one read brings those of one `sendmsg`
 _CLOSE_ON_EXEC = int(getattr(socket, "MSG_CMSG_CLOEXEC", 0))  # only Linux has it
 
 _open_folders: dict[str, int] = {}
+
+
+@cache
+def has_option(kind: int, level: int, name: int, value: int | bytes) -> bool:
+    """Return whether a new socket keeps an option. gVisor accepts options that it lacks, so this reads it back."""
+    try:
+        with socket.socket(socket.AF_INET, kind) as tried:
+            tried.setsockopt(level, name, value)
+            return any(tried.getsockopt(level, name, _OPTION_BYTES))
+    except OSError:
+        return False
 
 
 # --- descriptors that travel by Unix sockets
@@ -143,7 +156,24 @@ def is_own_user(connection: socket.socket) -> bool:
 
 
 def peer_pid(connection: socket.socket) -> int:
-    """Return the id of the process at the other end; 0 if the peer is in another container, or on macOS has closed."""
+    """Return the id of the process at the other end, or 0 if the system does not tell it.
+
+    That is so for a peer in another container, under gVisor, and on macOS for a peer that has closed.
+    """
+    return _reported_pid(connection) if knows_peers() else 0
+
+
+@cache
+def knows_peers() -> bool:
+    """Return whether the system tells who a peer is. gVisor names the caller itself, even without a connection."""
+    with socket.socket(socket.AF_UNIX) as unconnected:
+        try:
+            return _reported_pid(unconnected) != os.getpid()
+        except OSError:  # it knows that there is no peer
+            return True
+
+
+def _reported_pid(connection: socket.socket) -> int:
     if sys.platform == "linux":
         about = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _credentials.size)
         pid, _user, _group = _credentials.unpack(about)
@@ -185,7 +215,7 @@ def tcp_counters(descriptor: int) -> TcpCounters:
 
 
 def counters_of(connection: socket.socket) -> TcpCounters:
-    """Return the delivered and received bytes of a TCP connection; zeros if the connection has ended."""
+    """Return the delivered and received bytes of a TCP connection; zeros after its end, or without counters."""
     try:
         if sys.platform == "linux":
             about = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _tcp_info.size)
@@ -210,8 +240,8 @@ def undelivered_bytes(descriptor: int) -> int:
 
 
 def cork(connection: socket.socket, is_on: bool) -> None:
-    """Switch TCP_CORK on or off, which holds small writes back to send them as one packet. Off Linux, do nothing."""
-    if sys.platform == "linux":
+    """Switch TCP_CORK on or off, which holds small writes back to send them as one packet, if the system has it."""
+    if sys.platform == "linux" and has_option(socket.SOCK_STREAM, socket.IPPROTO_TCP, socket.TCP_CORK, 1):
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
 
 
@@ -224,8 +254,8 @@ def keep_alive(connection: socket.socket, idle_s: int, interval_s: int, count: i
 
 
 def drop_input(connection: socket.socket) -> bool:
-    """Have the system drop all packets that come for a connection. Return False if the system allows no filter."""
-    if IS_LINUX:
+    """Have the system drop all packets that come for a connection. Return False if the system has no filters."""
+    if IS_LINUX and has_option(socket.SOCK_STREAM, socket.SOL_SOCKET, _SO_ATTACH_FILTER, _DROP_ALL):
         with contextlib.suppress(OSError):
             connection.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, _DROP_ALL)
             return True

@@ -29,7 +29,7 @@ from zactor.live.net import addresses
 from zactor.live.net.curve import RUN, Admission, KeyPair, secure
 from zactor.live.net.handshakes import FAILED, Refusals
 from zactor.live.net.tcp_liveness import Liveness, WatchedConnection
-from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor, TcpMonitor, shut_outgoing
+from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor, TcpMonitor, require_properties, shut_outgoing
 from zactor.live.net.tcp_senders import OUTCASTS_MAX as OUTCASTS_MAX
 from zactor.live.net.tcp_senders import InboxSenders
 from zactor.live.net.transport import (
@@ -44,6 +44,7 @@ from zactor.live.net.transport import (
 )
 from zactor.system import polling, shared_memory
 from zactor.system.buffer_pool import BUFFERS, POOL_BYTES
+from zactor.system.probes import has_tcp_counters
 from zactor.system.sockets import tcp_counters, undelivered_bytes
 
 DRAIN_FRAMES = 16
@@ -67,6 +68,9 @@ SOCKETS_MAX = 32_768
 """Most sockets of a context. A lane takes three, with the two of its monitor."""
 
 HANDSHAKE_MS = 5000
+
+TTL_MS_MAX = 65_535
+"""The longest time to live of a ping. libzmq has 16 bits for the milliseconds, and a longer time would wrap."""
 
 CONNECT_MS = 2000
 """Milliseconds without an answer after which a connection attempt is renewed.
@@ -208,7 +212,7 @@ class Tcp:
         self._owner = owner
         self._note_rejection = owner.note_rejection
         self._take_in = owner.take_in
-        self.liveness = Liveness(silence_ms, _received_bytes, owner.has_session)
+        self.liveness = Liveness(silence_ms, _received_bytes, owner.has_session, has_counters=has_tcp_counters())
         self._keys = keys
         self._server = server
         self._programs: dict[str, str] = {}  # public keys of clients with their own key, by source
@@ -237,6 +241,7 @@ class Tcp:
 
     def bind(self, address: str) -> tuple[str, str]:
         """Bind the inbox to an address, and to a second one for bulk. Return both. Raises OSError, `UserError`."""
+        require_properties()
         address = addresses.to_listen(address, has_keys=self._keys is not None)
         if self._keys is not None:
             self._admission = Admission(self._context, self._keys, self._not_admitted)
@@ -302,8 +307,20 @@ class Tcp:
         has_keys = self._keys is not None
         self._lanes[dealer] = _OutgoingLane(dealer, to, address, self._owner, self.liveness, has_keys=has_keys)
         dealer.set(zmq.AFFINITY, LARGE if to.lane == BULK else SMALL)
+        self._set_pings(dealer, to.lane)
         dealer.connect(address)
         return _Outlet(self, dealer)
+
+    def _set_pings(self, dealer: Socket, lane: int) -> None:
+        """Have a DEALER send pings, whose time to live tells the accepting side when to give up.
+
+        That side must not ping: libzmq aborts when it does so on a connection whose queue was full when it was reset.
+        """
+        timeout_ms = self.liveness.ping_timeout_ms(lane)
+        dealer.set(zmq.HEARTBEAT_IVL, self.liveness.ping_ms)
+        dealer.set(zmq.HEARTBEAT_TIMEOUT, timeout_ms)
+        # If a ping cannot carry the time, the kernels' own heartbeats notice a silence.
+        dealer.set(zmq.HEARTBEAT_TTL, timeout_ms if timeout_ms <= TTL_MS_MAX else 0)
 
     def _socket(self, kind: int, address: str) -> Socket:
         socket: Socket = self._context.socket(kind)
@@ -316,11 +333,6 @@ class Tcp:
         socket.set(zmq.HANDSHAKE_IVL, HANDSHAKE_MS)
         socket.set(zmq.CONNECT_TIMEOUT, CONNECT_MS)
         socket.set(zmq.BACKLOG, BACKLOG)
-        if kind == zmq.DEALER:
-            # The accepting side must not ping: libzmq aborts when it does so on a connection whose queue was full when
-            # it was reset.
-            socket.set(zmq.HEARTBEAT_IVL, self.liveness.ping_ms)
-            socket.set(zmq.HEARTBEAT_TIMEOUT, 0)  # `liveness` judges, and so a ping has no time to live either
         socket.set(zmq.RECONNECT_IVL, RECONNECT_MS)
         socket.set(zmq.RECONNECT_IVL_MAX, RECONNECT_MS_MAX)
         return socket

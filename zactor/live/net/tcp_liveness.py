@@ -7,6 +7,8 @@ moving on an idle connection, and this module judges by the system's count of re
 On a full link one connection may starve for seconds, while TCP repeats its lost packets. So the lanes that one side has
 opened together are judged together.
 
+On a system that counts no bytes, every connection looks silent. There libzmq's heartbeats judge after all.
+
 The transport calls `Liveness.look` every `Liveness.look_s`. Looks are counted, so a pause of this process blames
 nobody.
 """
@@ -19,13 +21,16 @@ from collections.abc import Callable
 from zactor.kernel.connections.progress import PATIENCE_NS
 from zactor.kernel.connections.slow_links import IDLE_BYTES_MAX
 from zactor.kernel.connections.window import WINDOW_BYTES_MAX
-from zactor.kernel.formats.wire import CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
+from zactor.kernel.formats.wire import BULK, CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
 from zactor.live.net.transport import Rejection
 
 PINGS = 5
 """The number of pings in the time after which silence ends a connection."""
 
 LOOK_MS_MAX = 1000
+
+BULK_SILENCE_MS = 64_000
+"""The further silence that libzmq allows a lane for bulk, where a ping may wait behind 1 MiB at 16 KiB/s."""
 
 UNFINISHED_BYTES_MAX = WINDOW_BYTES_MAX + SOCKET_SIZE_MAX
 """Bytes that may come without a whole message: more than a member has in flight. libzmq has no such bound."""
@@ -74,16 +79,29 @@ class Liveness:
     """
 
     def __init__(
-        self, silence_ms: int, received_bytes: Callable[[int], int], has_session: Callable[[str], bool]
+        self,
+        silence_ms: int,
+        received_bytes: Callable[[int], int],
+        has_session: Callable[[str], bool],
+        *,
+        has_counters: bool = True,
     ) -> None:
         self.connections: dict[str, WatchedConnection] = {}  # by source
         self.ping_ms = silence_ms and max(1, silence_ms // PINGS)
         look_ms = min(self.ping_ms or LOOK_MS_MAX, LOOK_MS_MAX)
         self.look_s = look_ms / 1000
+        self._silence_ms = silence_ms
+        self._has_counters = has_counters
         self._received_bytes = received_bytes
         self._has_session = has_session
         self._silent_looks_max = math.ceil(silence_ms / look_ms)
         self._patient_looks_max = math.ceil((silence_ms + PATIENCE_NS / 1e6) / look_ms)
+
+    def ping_timeout_ms(self, lane: int) -> int:
+        """Return the time without a whole frame after which libzmq has to end a lane's connection, or 0 for never."""
+        if self._has_counters or not self._silence_ms:
+            return 0
+        return self._silence_ms + (BULK_SILENCE_MS if lane == BULK else 0)
 
     def add(self, connection: WatchedConnection) -> None:
         """Watch a connection until `forget`, or until `look` returns it."""
@@ -112,7 +130,7 @@ class Liveness:
                 ending[connection] = "too much", f"it sent {UNFINISHED_BYTES_MAX:,} bytes without a whole message"
             elif connection.useless_looks >= self._patient_looks_max:
                 ending[connection] = "no session", "it has no session, and no whole message came for over a minute"
-            elif is_silent and connection.has_pings and self.ping_ms:
+            elif is_silent and connection.has_pings and self.ping_ms and self._has_counters:
                 ending[connection] = None
         for connection in ending:
             self.forget(connection.source)

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 import zmq
 from zmq.backend import Socket as _Bare
 
+from zactor.errors import UserError
 from zactor.live.net import addresses, transport
 from zactor.live.net.handshakes import FAILED, explain
 from zactor.live.net.transport import LOOK_S, REFUSED_MAX, UNKNOWN_BYTES_MAX, Rejection
@@ -41,6 +42,15 @@ EVENTS = int(zmq.EVENTS)
 POLLIN = int(zmq.POLLIN)
 
 _event = struct.Struct("=hi")
+
+
+def require_properties() -> None:
+    """Raise `UserError` unless pyzmq tells the connection and the key of a message, which every listener needs."""
+    if not hasattr(zmq.backend.Frame, "get"):
+        raise UserError(
+            "this pyzmq uses its cffi backend, which does not tell who has sent a message; use CPython, unset "
+            "PYZMQ_BACKEND, and run: pip install --force-reinstall --only-binary pyzmq pyzmq"
+        )
 
 
 class Monitor:

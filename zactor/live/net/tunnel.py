@@ -26,6 +26,7 @@ import zmq
 from zactor.kernel.connections.progress import PATIENCE_NS, reading_time_ns
 from zactor.live.net.addresses import is_ipv6
 from zactor.live.net.curve import Admission, KeyPair, secure
+from zactor.live.net.tcp_monitor import require_properties
 from zactor.system.sockets import tcp_counters
 
 BEAT = b"beat"
@@ -204,6 +205,7 @@ class TunnelExchange:
         part: Callable[[Tunnel], None],
         refused: Callable[[str], None],
     ) -> None:
+        require_properties()
         keys = KeyPair.of(secret)
         self._greet = greet
         self._part = part
@@ -273,6 +275,7 @@ class TunnelCaller:
         *,
         ipv6: bool = False,
     ) -> None:
+        require_properties()
         self.answer: bytes | None = None
         self._address = address
         self._keys = KeyPair.of(secret)

@@ -18,6 +18,7 @@ from typing import Any, Literal, TypeAlias
 import msgspec
 
 from zactor.kernel.connections.progress import SECOND_NS, ReaderProgress
+from zactor.system.probes import has_tcp_counters
 from zactor.system.sockets import counters_of
 
 FULL_BYTES = 48 << 20
@@ -49,24 +50,34 @@ def first_segment(path: bytes) -> bytes:
 class TcpWire:
     """The TCP connection below HTTP, a WebSocket, or their TLS. `path` is the path of the latest request."""
 
-    __slots__ = ("buffered_by_tls", "path", "transport")
+    __slots__ = ("_drained_bytes", "_unsent_bytes", "buffered_by_tls", "path", "read_bytes", "transport")
 
     def __init__(self, transport: asyncio.Transport, buffered_by_tls: Callable[[], int] = int) -> None:
         self.transport = transport
         self.path = b""
+        self.read_bytes = 0  # a WebSocket counts them, for a system without TCP's counters
         self.buffered_by_tls = buffered_by_tls
+        self._unsent_bytes = 0  # at the last look
+        self._drained_bytes = 0  # the sum of all decreases from one look to the next
 
     def unsent_bytes(self) -> int:
         """Return the bytes that were written, and are still in the memory of this process."""
-        return self.transport.get_write_buffer_size() + self.buffered_by_tls()
+        size_bytes = self.transport.get_write_buffer_size() + self.buffered_by_tls()
+        if size_bytes < self._unsent_bytes:
+            self._drained_bytes += self._unsent_bytes - size_bytes
+        self._unsent_bytes = size_bytes
+        return size_bytes
 
     def taken_bytes(self) -> int:
-        """Return all bytes that the client's system has acknowledged. Our own buffer shrinks in much larger steps."""
-        return counters_of(self._socket()).delivered_bytes
+        """Return all bytes that the client's system has acknowledged.
+
+        Our own buffer shrinks in much larger steps, so it serves only on a system without TCP's counters.
+        """
+        return counters_of(self._socket()).delivered_bytes if has_tcp_counters() else self._drained_bytes
 
     def moved_bytes(self) -> int:
         """Return all bytes that the connection has carried, in both directions."""
-        return sum(counters_of(self._socket()))
+        return sum(counters_of(self._socket())) if has_tcp_counters() else self._drained_bytes + self.read_bytes
 
     def reset_at_end(self, is_on: bool) -> None:
         """Choose whether the connection ends with a reset, which no client takes for the end of an answer."""
@@ -92,6 +103,7 @@ class HttpReaders:
     def __init__(
         self, patience_s: float, group_of: Callable[[bytes], bytes], on_full: Callable[[Fullness], None], log: Log
     ) -> None:
+        has_tcp_counters()  # probe now: a busy server may have no descriptors left for that
         self.is_full = False
         self._fullness: Fullness = "free"
         self._patience_ns = int(patience_s * SECOND_NS)

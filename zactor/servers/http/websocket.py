@@ -66,6 +66,7 @@ class WebSocketConnection(WebSocketsSansIOProtocol):
 
     def data_received(self, data: bytes) -> None:
         """Parse frames. After a refused frame, discard all bytes."""
+        self.wire.read_bytes += len(data)
         if not self._is_broken:
             super().data_received(data)
 
