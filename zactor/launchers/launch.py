@@ -283,9 +283,12 @@ def _tell(writer: TerminalWriter | None, event: str, name: str, state: str, beca
 
 
 def _explained(problem: AlreadyRunning) -> AlreadyRunning:
-    """Return an `AlreadyRunning` that also says how to talk to the running topology, and how to stop it."""
+    """Return an `AlreadyRunning` that also says how to talk to the running topology, stop it, or run another."""
     name = problem.name
-    hint = f"; talk to it with zactor.Client({name!r}), or stop it with: {command_name()} down -t {name}"
+    hint = (
+        f"; talk to it with zactor.Client({name!r}), or stop it with: {command_name()} down -t {name}\n"
+        "  to run it several times at once, as parallel tests do, give each a folder: launch(..., folder=tmp_path)"
+    )
     return AlreadyRunning(name, problem.lock, hint)
 
 
