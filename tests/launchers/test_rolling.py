@@ -310,3 +310,64 @@ async def test_all_nodes_take_their_actors_back_if_one_does_not_let_go(tmp_path:
         assert set(outcome.failed) == {"a/1", "b/1"}
         assert {"LetGo a/0 a/1", "Welcome a/0 a/1", "Welcome b/0 b/1"} <= set(EVENTS)
         assert all(each.state == "ready" for each in story.run.nodes.values())
+
+
+# --- changes that are repeated
+def pool_beside(version: int, other: int = 0) -> Topology:
+    return built(POOL.nodes["pool"], node("w", 3, settings={"v": version}), node("other", settings={"v": other}))
+
+
+async def rolled(story: VirtualRun, how: str, version: int = 1, other: int = 0) -> Any:
+    if how == "restart":
+        return await story.run.restart_nodes(["w/0", "w/1", "w/2", "other"], "again", 5)
+    return await story.run.change(pool_beside(version, other), unseen, 5)
+
+
+@pytest.mark.parametrize("first", ["restart", "up"])
+@pytest.mark.parametrize("then", ["restart", "up"])
+@pytest.mark.parametrize("fault", ["failing", "hanging"])
+@pytest.mark.parametrize("victim", ["w/0", "other"])
+@virtual
+async def test_a_repeated_change_halts_at_its_first_failure_until_that_is_repaired(
+    tmp_path, first, then, fault, victim
+):
+    async with VirtualRun(tmp_path, pool_beside(0)) as story:
+        getattr(story.engine, fault).add(victim)
+
+        for how in (first, then, first):
+            assert f"the restart of {victim} has failed" in (await rolled(story, how, other=1)).failed["w/1"]
+            assert (story.run.down, "stop w/1" in EVENTS) == ({victim}, False)
+
+        getattr(story.engine, fault).clear()
+        assert (await rolled(story, then, 2, other=2)).failed == {}
+        assert (story.run.down, "stop w/2" in EVENTS, story.run.halts.causes_for(["w/0"])) == (set(), True, [])
+
+
+@pytest.mark.parametrize("how", ["restart", "up"])
+@pytest.mark.parametrize("broken", ["other", "w/0"])
+@virtual
+async def test_a_node_that_was_down_before_holds_up_only_its_replicas(tmp_path, how, broken):
+    async with VirtualRun(tmp_path, pool_beside(0)) as story:
+        await story.run.stop_nodes([broken], "enough", 5)
+        story.engine.failing = {broken}
+
+        outcome = await rolled(story, how)
+
+        assert (outcome.down_before, "stop w/2" in EVENTS) == ((broken,), broken == "other")
+
+
+@pytest.mark.parametrize("fault", ["failing", "hanging"])
+@virtual
+async def test_a_repeated_change_lets_no_actor_go_while_its_successor_fails(tmp_path, fault):
+    def linked(name: str, version: int = 0) -> Topology:
+        return built(node("kv", to=name, asked=True, follows=("to",)), node(name, settings={"v": version}))
+
+    async with VirtualRun(tmp_path, linked("old")) as story:
+        getattr(story.engine, fault).add("new")
+        for _ in range(3):
+            assert set((await story.run.change(linked("new"), unseen, 5)).failed) == {"old", "new"}
+
+        getattr(story.engine, fault).clear()
+        assert (await story.run.change(linked("new", 1), unseen, 5)).failed == {}
+        assert EVENTS.index("Welcome kv new") < EVENTS.index("LetGo kv old")
+        assert story.run.ready == {"kv", "new"}

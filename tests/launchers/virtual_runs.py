@@ -102,11 +102,12 @@ def built(*nodes: NodeSpec, shared: Iterable[str] = (), hosts: Mapping[str, Host
 
 
 class Prompt(Engine):
-    """An engine whose processes bind and get ready at once, except the `failing` processes."""
+    """An engine whose processes bind and get ready at once, except the `failing` and the `hanging` ones."""
 
     def __init__(self) -> None:
         super().__init__()
         self.failing: set[str] = set()
+        self.hanging: set[str] = set()
         self.found: dict[str, Last] = {}
 
     async def known(self, process: str) -> Last:
@@ -118,7 +119,8 @@ class Prompt(Engine):
         stop = process.stop
         EVENTS.append(f"start {name}")
         process.stop = lambda because: (EVENTS.append(f"stop {name}"), stop(because))
-        for step in [functools.partial(process.on_exit, 1)] if name in self.failing else [process.bind, process.ready]:
+        steps = [process.bind] if name in self.hanging else [process.bind, process.ready]
+        for step in [functools.partial(process.on_exit, 1)] if name in self.failing else steps:
             asyncio.get_running_loop().call_soon(step)
         return process
 

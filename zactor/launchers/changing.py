@@ -91,7 +91,10 @@ class Changing:
         """
         coming = {node: resize.coming for node, resize in self._resizes.items()}
         if self._going:
-            outcome = await self._bring_in(coming)
+            outcome = await self._retry_successors()
+            if not outcome.failed:
+                outcome = await self._bring_in(coming)
+            self._run.halts.note(self._run.down & outcome.failed.keys(), self._going)
             if not outcome.failed:
                 outcome = await self._let_go()
             if outcome.failed:
@@ -138,7 +141,13 @@ class Changing:
         held = {name for turn in turns.values() for name in turn}
         first = [change for change in changes if change.node not in held]
         between = holding_back(run.topology, step.topology, turns)
+        down = run.down
         outcome = await run.take_step(await self._step(between, first), self._timeout_s, self._going)
+        # A replica whose start has outlasted an earlier command has no change now, but has not proved the new code.
+        unproved = run.halts.related(run.down - held - outcome.failed.keys(), held)
+        outcome = outcome.and_then(await run.await_starts(unproved, self._timeout_s))
+        if causes := run.halts.judge(outcome.with_down_before(down), held):
+            return not_restarted(turns, outcome, causes[0])
         for process in list(turns):
             names = turns[process]
             own = [change for change in changes if change.node in names]
@@ -147,7 +156,7 @@ class Changing:
             async with self._asking.drained(balancers, drain_s(process, run.topology)):
                 taken = await self._take_turn(names, between, own)
             if taken.failed:
-                return outcome.and_then(not_restarted(turns, taken))
+                return outcome.and_then(run.halt(turns, taken))
             outcome = outcome.and_then(taken)
             del turns[process]  # the remaining processes are held back, or reported as not restarted
         return outcome
@@ -164,6 +173,29 @@ class Changing:
             # The empty set gives no consent: `_turns` leaves out the nodes that discard or adopt a state.
             outcome = await self._run.take_step(await self._step(topology, changes, set()), self._timeout_s)
         return outcome.and_then(await self._welcome(nodes))
+
+    async def _retry_successors(self) -> RequestOutcome:
+        """Start the actors whose failure has kept the leaving actors running in an earlier change, as wanted now."""
+        run = self._run
+        causes = run.halts.causes_for(self._going)
+        places = [(each.name, each.host, each.instance_names) for each in run.topology.processes_with(causes)]
+        homes = self._wanted.processes_with(causes)
+        retried = {each.name: each for each in homes if (each.name, each.host, each.instance_names) in places}
+        if not retried:
+            return RequestOutcome()
+        names = {name for each in retried.values() for name in each.instance_names}
+        between = run.topology.with_processes(retried.get(each.name, each) for each in run.topology.processes)
+        between = widened(between, self._wanted, (), self._resizes.keys() & between.nodes.keys())  # for their links
+        changes = [each for each in run.plan(between) if each.node in names]
+        outcome = await run.take_step(await self._step(between, changes, names), self._timeout_s)
+        self._discard -= names  # the consent is used up, as in `_bring_in`
+        self._adopt -= names
+        if not outcome.not_done():
+            outcome = await run.await_starts(names, self._timeout_s)
+        if outcome.failed:
+            return outcome
+        linked = {each.node: each.targets for each in between.instances if each.node in self._resizes}
+        return await self._welcome({node: sorted(set(causes).intersection(linked[node])) for node in linked})
 
     async def _bring_in(self, coming: dict[str, tuple[str, ...]]) -> RequestOutcome:
         """Start new actors while the leaving ones still run, ask their nodes to take them in, and update `coming`."""

@@ -36,13 +36,30 @@ class RequestOutcome(msgspec.Struct):
     """The outcome of a request, by node: `done` has a word such as `stopped`, and `failed` the reason of a failure.
 
     `late` means that something failed by a timeout. `cut_short` has the nodes that did not stop in time, and how. A
-    command goes on with such nodes, and in the end counts the killed nodes as failed.
+    command goes on with such nodes, and in the end counts the killed nodes as failed. `down_before` has the failed
+    nodes that were not ready before a restart or a change either.
     """
 
     done: dict[str, str] = {}
     failed: dict[str, str] = {}
     late: bool = False
     cut_short: dict[str, str] = {}
+    down_before: tuple[str, ...] = ()
+
+    def not_done(self) -> list[str]:
+        """Return the failed nodes, except those whose only failure is that they had to be killed."""
+        killed = self.killed()
+        return [name for name, text in self.failed.items() if text != killed.get(name)]
+
+    def without(self, names: Collection[str]) -> RequestOutcome:
+        """Return this outcome without the failures of those named nodes that were down before."""
+        excused = set(self.down_before).intersection(names)
+        failed = {name: text for name, text in self.failed.items() if name not in excused}
+        return msgspec.structs.replace(self, failed=failed, late=self.late and bool(failed))
+
+    def with_down_before(self, down: Collection[str]) -> RequestOutcome:
+        """Return this outcome with `down_before`, given all nodes that were `down` before the request."""
+        return msgspec.structs.replace(self, down_before=tuple(name for name in self.failed if name in down))
 
     def killed(self) -> dict[str, str]:
         """Return the nodes that had to be killed, and why."""

@@ -2,7 +2,8 @@
 
 This module only computes the turns; `Run` and `Changing` carry them out. A process first hands over the shards that it
 leads, and waits until the other processes can do without it (`zactor.replication.resizing.StepAside`). Balancers drain
-a worker first. A process that does not run has nothing to hand over, and does not wait for a turn.
+a worker first. A process that does not run has nothing to hand over, and does not wait for a turn. Such a process
+starts first, and `halts.py` decides whether its failure keeps the others from their turns.
 """
 
 from __future__ import annotations
@@ -100,8 +101,8 @@ def to_empty(names: Iterable[str], running: Topology, wanted: Topology) -> list[
     return found
 
 
-def not_restarted(turns: Mapping[str, list[str]], outcome: RequestOutcome) -> RequestOutcome:
+def not_restarted(turns: Mapping[str, list[str]], outcome: RequestOutcome, cause: str) -> RequestOutcome:
     """Return the outcome with a failure added for each node that a failed rolling restart has not reached."""
     waiting = (name for names in turns.values() for name in names if name not in outcome.failed)
-    because = f"it was not restarted, since the restart of {next(iter(outcome.failed))} has failed"
+    because = f"it was not restarted, since the restart of {cause} has failed"
     return replace(outcome, failed=outcome.failed | dict.fromkeys(waiting, because))

@@ -19,6 +19,7 @@ from zactor.home.folders import Home, command_name
 from zactor.launchers.backup.hold import ON_HOLD, note_hold
 from zactor.launchers.changes import NodeChange, check_hosts, check_moves, differences, renumbered
 from zactor.launchers.changing import ChangeStep, Changing
+from zactor.launchers.halts import Halts
 from zactor.launchers.local import Engine
 from zactor.launchers.process_state import LaunchedProcess, RequestOutcome
 from zactor.launchers.processes import LAUNCHER as LAUNCHER
@@ -67,6 +68,7 @@ class Run(Processes):
     ) -> None:
         super().__init__(topology, home, run, engine, tell)
         self.custodian = custodian
+        self.halts = Halts(home.run_folder(run))
         self.is_moving_state = False
         self.prepared = asyncio.Event()
         """Cleared while the launcher prepares the first start. Operations wait for this event."""
@@ -86,6 +88,11 @@ class Run(Processes):
         return {
             StatePlace(name, hosts[name]).key: f"host {name} does not answer" for name in self._away if name in hosts
         }
+
+    @property
+    def down(self) -> set[str]:
+        """The names of the nodes that are not ready."""
+        return self.nodes.keys() - self.ready
 
     async def start_nodes(
         self, names: Collection[str], timeout_s: float, renewed: Collection[Process] = (), code: str | None = None
@@ -124,15 +131,20 @@ class Run(Processes):
         async with self._one_at_a_time(timeout_s) as deadline_s:
             self._check_startable(names)
             self._renew(renewed)
+            down = self.down
             outcome = await self._restart_in_turns(names, because, timeout_s, deadline_s, code)
-            return outcome.and_then(self._refusal_of_held(names)).with_words(dict.fromkeys(names, "restarted"))
+            outcome = outcome.and_then(self._refusal_of_held(names))
+            return outcome.with_down_before(down).with_words(dict.fromkeys(names, "restarted"))
 
     async def _restart_in_turns(
         self, names: Collection[str], because: str, timeout_s: float, deadline_s: float, code: str | None = None
     ) -> RequestOutcome:
         turns = self.turns(names, self._topology)
         held = {name for turn in turns.values() for name in turn}
+        down = self.down
         outcome = await self._restart([name for name in names if name not in held], because, deadline_s, code)
+        if causes := self.halts.judge(outcome.with_down_before(down), held):
+            return not_restarted(turns, outcome, causes[0])
         return outcome.and_then(await self._take_turns(turns, because, timeout_s, code)) if turns else outcome
 
     def turns(self, names: Collection[str], wanted: Topology) -> Turns:
@@ -181,9 +193,15 @@ class Run(Processes):
                     async with resizer.drained(balancers, drain_s(process, self._topology)):
                         outcome = await self._restart(turns.pop(process), because, _deadline_s(timeout_s), code)
                 if outcome.failed:
-                    return taken.and_then(not_restarted(turns, outcome))
+                    return taken.and_then(self.halt(turns, outcome))
                 taken = taken.and_then(outcome)
         return taken
+
+    def halt(self, turns: Turns, outcome: RequestOutcome) -> RequestOutcome:
+        """End a rolling restart at a turn that has failed. Return its outcome, with the `turns` that are left."""
+        waiting = [name for turn in turns.values() for name in turn]
+        self.halts.note(self.down & outcome.failed.keys(), [*outcome.failed, *waiting])
+        return not_restarted(turns, outcome, next(iter(outcome.failed)))
 
     async def use_code(self, codes: Mapping[str, str], timeout_s: float) -> RequestOutcome:
         """Give processes other kept code without a restart, when all earlier operations have ended."""
@@ -291,20 +309,22 @@ class Run(Processes):
             show(step.changes)
             for text in step.state.notes:
                 noted(text)
+            down = self.down
             outcome = await changing.carry_out(step)
             changed = {each.node for each in step.changes}
             if held := [name for name in self.held_nodes() if name in changed]:
                 noted(f"not started yet: {', '.join(held)}, since {ON_HOLD}")
-            if not step.changes:
-                outcome = outcome.and_then(await self._await_starts(timeout_s))
+            if not step.changes:  # the run matches its file only when the nodes that are being started are ready
+                starting = {name for name, node in self.nodes.items() if node.state == "created"}
+                outcome = outcome.and_then(await self.await_starts(starting, timeout_s))
             for text in await self.test_paths():
                 note(f"warning: {text}")  # the log has it already
-            return outcome
+            return outcome.with_down_before(down)
 
-    async def _await_starts(self, timeout_s: float) -> RequestOutcome:
-        """Wait for the nodes that are being started, since the run matches its file only when they are ready."""
+    async def await_starts(self, among: Collection[str], timeout_s: float) -> RequestOutcome:
+        """Wait until those of these nodes that are being started are ready, or have failed."""
         members = [each for each in self._members.values() if each.gone is None and not self._is_away(each)]
-        names = [name for each in members for name, node in each.nodes.items() if node.runs and node.state == "created"]
+        names = [name for each in members for name, node in each.nodes.items() if node.runs and name in among]
         return await self._start(names, _deadline_s(timeout_s)) if names else RequestOutcome()
 
     async def finish_launch(
@@ -428,6 +448,8 @@ class Run(Processes):
                 self.custodian.stamped(stamped, member.process, owner, self._topology)
             elif report.state == "ready" and (node := member.nodes.get(report.node)) and node.instance.durable:
                 self.custodian.keeps(node.instance, member.process, self._topology)
+        if report.state == "ready" and incarnation == member.incarnation:
+            self.halts.forget(report.node)
         super()._on_report(member, incarnation, report)
 
     # --- single nodes

@@ -186,7 +186,12 @@ def _load_code(
     if verb == "restart" or present is not None:
         survey = survey_code(home, timeout_s if is_changed else min(timeout_s / 4, PATIENCE_S))
     if is_changed:
-        nodes = changed_nodes(home.read_run(lock.run), survey)
+        topology = home.read_run(lock.run)
+        nodes = changed_nodes(topology, survey)
+        for name in command.halts.causes_for(nodes):  # it has no old code, but must start before others are stopped
+            if name in topology.homes() and name not in (*nodes, *survey.stopped):
+                typer.echo(f"~ {name}: its last start has failed")
+                nodes.append(name)
     running, meant = _meant(home, lock, nodes, is_strict=is_dry)
     request = Nodes(verb, tuple(nodes), timeout_s)
     if running is None:

@@ -107,7 +107,7 @@ class Deploy:
             with command.recorded(wanted, [each.node for each in changes], is_whole=not wanted.is_kept) as outcome:
                 plan.carry_out(self._take, outcome)
         release = command.release
-        if outcome.failed.keys() - outcome.killed().keys() and release is not None:
+        if outcome.not_done() and release is not None:
             say(f"release {release.number} has stopped halfway; {way_on(release)}")
         elif not is_quiet:
             self._summarize(changes, time.monotonic() - began_s)

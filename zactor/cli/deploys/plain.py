@@ -171,10 +171,11 @@ def _carry_out(
     outcome = apply.ask_launcher_of(home, lock, request, on_plan, after=[each.node for each in reloads])
     if planned and (reloads or note):  # the processes that have just restarted already run the new code
         reloads, note = new_code(survey_code(home), up.topology)
-    if reloads and not outcome.failed:
+    waiting = tuple(each.node for each in reloads)
+    if reloads and not command.halts.judge(outcome.without(waiting), waiting):
         on_plan(ChangePlan(tuple(reloads)))
-        restart = Nodes("restart", tuple(each.node for each in reloads), command.timeout_s, code=code)
-        outcome = outcome.and_then(apply.ask_launcher_of(home, lock, restart))
+        restart = Nodes("restart", waiting, command.timeout_s, code=code)
+        outcome = outcome.without(waiting).and_then(apply.ask_launcher_of(home, lock, restart))
     if note:
         apply.print_line(harmless(note))
     return outcome

@@ -98,19 +98,22 @@ class PlannedChange:
             self.wanted.check_unchanged()
 
     def carry_out(self, take: Callable[[DeployStep], RequestOutcome], outcome: RequestOutcome) -> None:
-        """Take one step after the other until one fails, and print each outcome. Add the failures to `outcome`."""
+        """Take one step after the other until one halts the change. Print each outcome, and add it to `outcome`."""
         running = self.running
         for step in self._steps:
             taken = self._wait_for_outboxes(running, step)
             left = [*step.nodes, *step.later]
             if not taken.failed:
+                self.command.halts.let_pass(step.nodes, step.later)
                 taken = take(step)
                 left = step.later
-            print_outcome(taken)
+                # Each step starts all nodes that are down, but a later step brings the code that may repair these.
+                taken = taken.without(left)
+            print_outcome(taken.without(outcome.not_done()))
             outcome.failed |= taken.failed
             outcome.cut_short |= taken.cut_short
-            outcome.late = taken.late
-            if taken.failed.keys() - taken.killed().keys():
+            outcome.late |= taken.late
+            if self.command.halts.judge(taken, left):
                 if left:
                     say(f"not changed, since an earlier step has failed: {listing(left)}")
                 return

@@ -11,6 +11,7 @@ from zactor.cli.time_limit import if_late
 from zactor.errors import UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import UseCode, ask_launcher
+from zactor.launchers.halts import Halts
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.releases.kept_topology import changed_secrets
 from zactor.launchers.releases.running import writing
@@ -28,6 +29,11 @@ class ReleaseCommand:
         self.store = ReleaseStore(home, say)
         self.release: Release | None = None
         self.words = words
+
+    @property
+    def halts(self) -> Halts:
+        """The failures that have halted changes of the running topology."""
+        return Halts(self.home.run_folder(self.lock.run))
 
     def running(self) -> Topology | None:
         """Return the topology as it runs now, or None if the launcher has only just started."""
@@ -94,8 +100,7 @@ class ReleaseCommand:
             if self.release is not None:
                 say(f"release {self.release.number} has stopped halfway; {way_on(self.release)}")
             raise
-        killed = outcome.killed()
-        failures = (f"{name}: {because}" for name, because in outcome.failed.items() if because != killed.get(name))
+        failures = (f"{name}: {outcome.failed[name]}" for name in outcome.not_done())
         self._end(next(failures, "").partition("\n")[0])
 
     def use_code(self, codes: dict[str, str]) -> None:
