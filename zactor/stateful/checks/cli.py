@@ -19,7 +19,7 @@ from zactor.cli.flags import ONLY, TopologyFlags
 from zactor.clients.addresses import node_of
 from zactor.errors import Failure, OutcomeUnknown, Refused, Unhandled, UserError
 from zactor.home.folders import command_name
-from zactor.plugins.progress import ProgressLine
+from zactor.plugins.progress import CHECK_S, ProgressLine
 from zactor.stateful.durable.client import check_durable, instances_of
 from zactor.stateful.entities.cli_shards import check_started
 from zactor.stateful.entities.client import AskShard, shard_addresses
@@ -97,7 +97,7 @@ def upgrade(
             else:
                 typer.echo(f"{node}: nothing to do, since its state is rewritten whenever it starts with new code")
             return OK
-        line = ProgressLine()
+        line = ProgressLine(CHECK_S)
         try:
             async for progress in upgrade_node(partial(client.ask, timeout_s=timeout_s), node):
                 line.show(f"{progress.node}: {progress.seen:,} of {progress.stored:,} done")
