@@ -2,6 +2,7 @@
 
 import enum
 import uuid
+from collections import Counter, OrderedDict, UserList, defaultdict, deque
 from types import SimpleNamespace
 
 import pytest
@@ -79,3 +80,15 @@ def test_a_call_in_the_wrong_place_or_with_a_wrong_option_is_explained():
     for tools, text in (([print], "takes the names of tools"), ([], "has no option x. Expected: retries")):
         with pytest.raises(TypeError, match=text), tool_steps(*tools, x=1):
             pass
+
+
+@pytest.mark.parametrize("module", [__name__, "http.client"])
+@pytest.mark.parametrize("base", [list, set, dict, deque, bytearray, defaultdict, Counter, OrderedDict, UserList])
+def test_the_items_of_a_subclass_of_a_container_are_watched(base, module):
+    found = type("Found", (base,), {"__module__": module})()
+    own = type("Deps", (), {})()
+    own.found = found
+    watch = ChangeWatch(lambda: {"bare": found, "own": own, "plain": SimpleNamespace(found=[found])}, __name__)
+    assert watch.changed() == []
+    (found.update if hasattr(found, "update") else found.extend)({1: 1})
+    assert watch.changed() == ["bare", "own", "plain"]

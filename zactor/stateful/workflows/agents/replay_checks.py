@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import inspect
+from collections import UserDict, UserList, deque
 from collections.abc import Callable, Hashable, Iterator
 from types import SimpleNamespace
 
@@ -18,6 +19,8 @@ from zactor.stateful.introspection.user_code import is_of_user
 from zactor.values.classes import attributes_in
 from zactor.values.comparing import is_handle
 from zactor.values.copying import copied_with
+
+_CONTAINERS = (list, dict, set, deque, bytearray, UserList, UserDict)
 
 
 class ChangeWatch:
@@ -45,8 +48,18 @@ class ChangeWatch:
     def _data_of(self, value: object) -> object:
         may_change = is_handle(value) or not isinstance(value, Hashable)
         if isinstance(value, SimpleNamespace) or (may_change and is_of_user(type(value).__module__, self._module)):
-            return without_objects(attributes_in(value))
-        return without_objects(value)
+            items = _items_of(value) if isinstance(value, _CONTAINERS) else None
+            return copied_with(attributes_in(value), _items_of), items
+        return _items_of(value)
+
+
+def _items_of(value: object) -> object:
+    """Return a copy of the items of a subclass of a container. Any other object is treated as by `without_objects`."""
+    if isinstance(value, dict | UserDict):
+        return copied_with(dict(value), _items_of)
+    if isinstance(value, _CONTAINERS):
+        return copied_with(set(value) if isinstance(value, set) else list(value), _items_of)
+    return without_objects(value)
 
 
 def without_objects(value: object) -> object:
