@@ -43,6 +43,7 @@ from zactor.declarations import assemble as assemble
 from zactor.declarations import describe as describe
 from zactor.declarations import has_following_link, join_hook_names
 from zactor.declarations import link as link
+from zactor.introspection.discarded import warn_if_discarded
 from zactor.jobs.cron import Cron, check_due_field
 from zactor.message import Message, Opaque, Ref, Sendable, Stream, decoder
 from zactor.seams.seam import Seam
@@ -868,6 +869,7 @@ class Actor:
         Args:
             seconds: Seconds, a `timedelta` or a `Duration` setting. All timers and timeouts accept these three forms.
         """
+        warn_if_discarded("sleep")
         return self._cell.kernel.waits.sleep(self._cell, to_ns(seconds))
 
     def after(self, seconds: TimeSpan, message: Message[Any]) -> int:

@@ -756,7 +756,10 @@ def _text(error: BaseException) -> str:
 
 
 def _rendered(error: BaseException) -> str:
-    return readable("".join(_shortened(Secret.masked(part)) for part in traceback.format_exception(error)))
+    parts = traceback.format_exception(error)
+    if isinstance(error, AttributeError) and type(error.obj) is Ref:  # not in the error's text, which replays compare
+        parts.append(f"A Ref is only an address. To call a method: await self.ask(ref, TheClass.{error.name}(...))\n")
+    return readable("".join(_shortened(Secret.masked(part)) for part in parts))
 
 
 def _shortened(text: str) -> str:

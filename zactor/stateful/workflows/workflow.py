@@ -20,6 +20,7 @@ from zactor.classes.constructors import has_generated_init, own_fields
 from zactor.classes.methods import mark_own_module
 from zactor.context import BoundLog
 from zactor.declarations import place_of
+from zactor.introspection.discarded import warn_if_discarded
 from zactor.message import Message, Opaque, Ref, Sendable, check_sendable, decoder, detached, is_stream
 from zactor.stateful.durable.outcomes import stored_value
 from zactor.stateful.durable.step_jobs import span_ns, step_name, step_options
@@ -359,6 +360,7 @@ class Workflow(Actor):
         Args:
             seconds: Seconds, a `timedelta` or a `Duration` setting.
         """
+        warn_if_discarded("sleep")
         return self._execution.command(RunCommand(SLEEP, "", "", _caller(self), span_ns("seconds", seconds)), None)
 
     @overload
@@ -381,6 +383,7 @@ class Workflow(Actor):
         Raises:
             TimeoutError: No signal arrived within `timeout_s`. The `await` raises this.
         """
+        warn_if_discarded("receive")
         kinds = message_classes(kind)
         for each in kinds:
             if each not in self._signal_classes:
