@@ -396,3 +396,39 @@ def test_a_late_failure_stands_if_it_is_a_refusal_has_retries_left_or_is_of_anot
     virtual.run(5)
     assert amounts()[6:] == [0, 3, 4]
     assert runs.result(within=20) == ["str", "Declined", "str", "str", "str", "OSError"]
+
+
+@pytest.mark.parametrize("call", ["step", "ask"])
+@pytest.mark.parametrize("block", ["finally", "raises again", "catches"])
+def test_a_retry_repeats_a_late_failure_of_another_line_if_that_would_end_its_task(virtual, runs, call, block):
+    async def sibling(self):
+        try:
+            await (self.step(charge, 2) if call == "step" else self.ask(self.other, Go(number=2)))
+        except Exception:
+            if block != "finally":
+                await self.step(fee, 2)
+            if block != "catches":
+                raise
+        finally:
+            await self.step(fee, 1)
+
+    async def run(self, go):
+        first = self.step(charge, 1) if call == "step" else self.ask(self.other, Go(number=1))
+        task = asyncio.create_task(sibling(self))
+        await first
+        await task
+
+    virtual.add("other", Cashier)
+    runs.begin(run, failures=[OSError()] * 2, then_s=2)
+    runs.crash()
+    runs.retry()
+    expected = ([1, 1, 2], 2) if block == "catches" else ([1, 1, 2, 2], 1)
+    assert (runs.result(), sorted(amounts()), len(amounts("fee"))) == (None, *expected)
+
+
+def test_a_sleep_without_await_gets_a_warning_and_the_run_goes_on(runs):
+    async def run(self, go):
+        self.sleep(3600)
+
+    with pytest.warns(RuntimeWarning, match="self.sleep.* was never awaited"):
+        runs.finish(run)

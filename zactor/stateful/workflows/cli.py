@@ -266,7 +266,8 @@ def retry(
     one. A run gets at most 1,000 extra attempts. `--status parked` leaves such steps alone.
 
     If a failed step has parked the run, the retry repeats that step. Likewise, it repeats an ask whose handler failed
-    in a durable actor. It also repeats the other failed calls from the same line of your code.
+    in a durable actor. It also repeats the other failed calls from the same line of your code, and each call
+    that failed while the run was parked and whose error would end another task.
 
     If a timeout of `receive` or `ask` has parked the run, the retry continues with a signal or an answer that has
     arrived since. But if your code now catches the timeout, the run gets the timeout.

@@ -82,9 +82,11 @@ from zactor.stateful.workflows.history import (
 from zactor.stateful.workflows.messages import ResumeRun, RunAlarm, RunEnded, RunParked
 from zactor.stateful.workflows.retention import RETAINED, expiry_ns
 from zactor.stateful.workflows.retrying import (
+    ends_a_task,
     failure_text,
     is_timeout,
     look_ahead,
+    may_repeat,
     place_of_failure,
     reopen,
     reopen_late,
@@ -479,6 +481,8 @@ class RunDriver:
             assert main is not None
             if main.is_done:
                 turn.outcome = outcome_of(type(run.entity), main.value, main.error)
+            elif arrived and arrived.has_waited and (stale := self._stale_error(execution, turn, arrived.arrival)):
+                raise stale  # `_fail` has the call made again
             elif execution.cleanups:
                 execution = self._look_ahead(execution, turn)
                 if execution.main is not main:  # the look ahead has failed: fail before the cleanups have any effect
@@ -524,6 +528,25 @@ class RunDriver:
             self._end(main.error, has_got_cancel=execution.is_cancelled)
         elif turn.event == RETRYING and execution.open[turn.number].details.streams:
             self._effects.check_streams(execution.open[turn.number], turn.body.decode())
+
+    def _stale_error(self, execution: Execution, turn: RunTurn, arrival: RunArrival) -> BaseException | None:
+        """Return the error of an arrival that has waited, if no retry could repeat its call once the turn is stored."""
+        run = self.run
+        call = execution.woken
+        if call not in execution.new_errors or not (turn.commands and execution.loop.uses_asyncio):
+            return None
+        if call.is_cancelled or run.header.is_cancelled or not isinstance(arrival, StepArrival | AnswerArrival):
+            return None
+        sort = call.command.place, turn.commands[0].place, type(call.error)
+        if sort in execution.caught or not may_repeat(arrival, call):
+            return None
+        trial = new_execution(run.entity, run.context.name, run.header.nonce)
+        is_fatal = ends_a_task(trial, run.attributes[HISTORY].values(), turn)
+        trial.close()
+        if is_fatal:
+            return call.error
+        execution.caught.add(sort)
+        return None
 
     def _look_ahead(self, execution: Execution, turn: RunTurn) -> Execution:
         """Return the execution to go on with: another one if an error leaves `run` after the cleanups of this turn."""

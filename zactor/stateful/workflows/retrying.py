@@ -2,13 +2,14 @@
 
 A history cannot be rewound, since the commands have had effects. So a call is made again only under one condition:
 no stored turn has shown the code that error. Then the call can have another result, and nothing that the run has done
-contradicts the new result. Four ways lead there:
+contradicts the new result. Five ways lead there:
 
 - The error came in the turn that parks the run. That turn is not stored.
 - The error came earlier, when nobody awaited the step. The row then becomes a failed attempt: see `reopen`.
 - The error ended a task that the run awaits only now, and nothing has followed from that: see `take_back_error`.
 - The error passes a `finally` or a `with` that awaits. `look_ahead` finds out whether the error would leave `run`
   afterwards. Then the run is parked before that block has any effect, and the block runs once, after the retry.
+- The error came while the run was parked, and would end a task after further commands: see `ends_a_task`.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from zactor.stateful.durable.stored_errors import error_from, error_text
 from zactor.stateful.workflows.arrivals import AnswerArrival, AskAgainArrival, Backlog, RunArrival, StepArrival
 from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.ending import leaves_of
-from zactor.stateful.workflows.execution import Execution, RunDiffers
+from zactor.stateful.workflows.execution import CLEANUPS_MAX, Execution, RunDiffers
 from zactor.stateful.workflows.history import (
     CANCELLED,
     NO_TIME,
@@ -120,6 +121,24 @@ def look_ahead(execution: Execution, rows: Iterable[bytes], turn: RunTurn) -> Ba
     return error if execution.call_of_error(error) is not None else None
 
 
+def ends_a_task(trial: Execution, rows: Iterable[bytes], turn: RunTurn) -> bool:
+    """Try the turn of an error on a new execution. Return whether the error ends a task that nobody awaits yet.
+
+    The commands that follow from the error get the result None, as in `look_ahead`.
+    """
+    with events.muted():
+        try:
+            trial.replay(rows)
+            earlier = dict(trial.open)
+            trial.turn(RunTurn(turn.at_ns, turn.event, turn.number, turn.body))
+            for _ in range(CLEANUPS_MAX):
+                trial.cleanups = [each for each in trial.awaited if each.number not in earlier]
+                trial.skip_cleanups()
+        except Exception:  # the real turn decides
+            return False
+    return any(trial.call_of_error(task._exception) is earlier[turn.number] for task in trial.unread_failures())
+
+
 def take_back_error(execution: Execution, error: BaseException, rows: list[bytes], trial: Execution) -> None:
     """Let the old error of a step count as new, if the run would have done the same without that error.
 
@@ -204,7 +223,7 @@ def _drop_failures(backlog: Backlog, alike: set[str], cause: CommandPromise) -> 
         """Replace a failure that still waits in the backlog. A step without an outcome is made again by itself."""
         if not isinstance(arrival, StepArrival | AnswerArrival) or arrival.message.key not in alike:
             return arrival
-        if not _may_repeat(arrival, cause):
+        if not may_repeat(arrival, cause):
             return arrival
         reopened.add(arrival.message.key)
         return AskAgainArrival(arrival.message.key) if isinstance(arrival, AnswerArrival) else None
@@ -213,7 +232,7 @@ def _drop_failures(backlog: Backlog, alike: set[str], cause: CommandPromise) -> 
     return reopened
 
 
-def _may_repeat(arrival: StepArrival | AnswerArrival, cause: CommandPromise) -> bool:
+def may_repeat(arrival: StepArrival | AnswerArrival, cause: CommandPromise) -> bool:
     """Return whether an arrival is the failure of an ask without effect, or of a step that was not refused."""
     if isinstance(arrival, AnswerArrival):
         return arrival.message.value is None and arrival.message.failure[0] in _UNDONE  # the failure's wire name
