@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.cli.transcript import Place
+from tests.support.scripts import own_modules
 from zactor import Actor, Message, Ref, Unhandled, on
 
 COUNTER = """\
@@ -23,6 +26,7 @@ class Front(Actor):
 """
 
 TOPOLOGY = """\
+name: shop
 nodes:
   counter: {kind: ./counter.py:Counter}
   front: {kind: ./front.py:Front, links: {counter: counter}}
@@ -79,3 +83,75 @@ def test_a_class_that_was_defined_again_is_named_to_its_sender(virtual):
     sent[:] = [other()]
 
     assert "is another class; import its file under one name" in virtual.ask("front", Pass())
+
+
+APP = """\
+import enum
+from zactor import Actor, Message, Ref, Topic, method, on
+class Side(enum.Enum):
+    LEFT = 1
+class Ping(Message[list[Side]]):
+    side: Side
+class News(Message[None]):
+    side: Side
+class Front(Actor):
+    back: Ref[Ping]
+    news: Topic[News]
+    @method
+    async def go(self) -> bool:
+        self.publish(self.news, News(side=Side.LEFT))
+        while len(sides := await self.ask(self.back, Ping(side=Side.LEFT))) < 2:
+            await self.sleep(0.01)
+        return sides == [Side.LEFT] * 2
+"""
+
+BACK = """\
+from zactor import Actor, on
+from .app import News, Ping, Side
+class Back(Actor{options}):
+    _heard: list[Side] = []
+    @on
+    def news(self, message: News) -> None:
+        self._heard = [message.side]
+    @on
+    def ping(self, message: Ping) -> list[Side]:
+        return [each for each in (message.side, *self._heard) if each is Side.LEFT]
+"""
+
+SHARED = "processes: {both: {nodes: [front, back]}}"
+
+NEIGHBOURS = """\
+name: shop
+nodes:
+  front: {kind: ./app.py:Front, links: {back: back}}
+  back: {kind: ./back.py:Back, subscribe: front}
+"""
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("placement", "options"),
+    [("", ""), (SHARED, ""), (SHARED, ", durable=True")],
+)
+def test_a_neighbour_that_imports_a_kind_relatively_gets_its_own_classes(placement, options):
+    place = Place()
+    files = {
+        "__init__.py": "",
+        "app.py": APP,
+        "back.py": BACK.format(options=options),
+        "both.yaml": NEIGHBOURS + placement,
+    }
+    try:
+        (place.folder / "shop").mkdir()
+        for name, text in files.items():
+            (place.folder / "shop" / name).write_text(text)
+        assert "import it as app everywhere" in place.run("zactor up -d shop/both.yaml").err
+        asked = place.run("zactor ask front go")
+        assert (asked.out.strip().lower(), asked.err) == ("true", "")
+        place.run("zactor down")
+        for name in ("front", "back"):
+            with own_modules(place.folder):  # a replay imports the files into this process
+                replayed = place.run(f"zactor replay -t shop/both.yaml {name}")
+            assert replayed.code == 0, replayed.out + replayed.err
+    finally:
+        place.close()

@@ -8,6 +8,7 @@ the mark of the layout, and `Cell.wires` has a handler for each kind. Only the f
 from __future__ import annotations
 
 import functools
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -55,6 +56,15 @@ def layouts_of(kind: type[Actor]) -> dict[str, Layout]:
     messages = {*about.messages.values(), *(message for link in about.links.values() for message in link.messages)}
     messages.update(*about.topics.values())
     return {message.wire: layout_of(message) for message in messages if message is not Opaque}
+
+
+def twin_of(actor: type[Actor], sent: type[Message[Any]]) -> type[Message[Any]] | None:
+    """Return the class that an actor handles in place of `sent`, since it imports the same file under another name."""
+    handler = actor._wires.get(sent.wire)
+    if handler is None or handler.message.__module__ == sent.__module__ or sent._is_stream:
+        return None
+    own, other = (getattr(sys.modules.get(each.__module__), "__file__", None) for each in (handler.message, sent))
+    return handler.message if own is not None and own == other else None
 
 
 def read_message(cell: Cell, message: Opaque) -> Message[object]:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor, ActorLink, describe
 from zactor.kernel.queries.descriptions import passes_on
+from zactor.kernel.versions import twin_of
 from zactor.message import BUILT_IN, Message, Opaque
 from zactor.plugins.loaded_code import namesake
 from zactor.plugins.registry import did_you_mean
@@ -137,6 +138,12 @@ class Links:
             # `Opaque` messages are checked at the node from which they come.
             sent = tuple(message for message in link.messages if message is not Opaque)
             for end, unhandled in self._unhandled(name, sent, {name}):
+                if all(twin_of(self._kinds[end], message) for message in unhandled):
+                    twins = (unhandled[0], self._kinds[end]._wires[unhandled[0].wire].message)
+                    alone, in_package = sorted(twins, key=lambda each: len(each.__module__))
+                    text = f"this link converts its messages{namesake(in_package, [alone])}"
+                    self._report.add_notice(self._tree.place(node.name, "links", link.name), text)
+                    continue
                 passed = "" if end == name else f"{name} forwards messages to {end}, but "
                 listed = ", ".join(message.__name__ for message in unhandled)
                 text = f"{passed}{self._nodes[end].kind} does not handle {listed}, which this link sends"

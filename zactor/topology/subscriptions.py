@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zactor.actor import Actor, describe
+from zactor.kernel.versions import twin_of
 from zactor.message import Opaque
 from zactor.plugins.loaded_code import namesake
 from zactor.plugins.registry import did_you_mean
@@ -84,7 +85,9 @@ def _errors(
         for message in messages if topic in ("", name) else ():
             if needs_key and not hasattr(message, "key"):
                 yield f"{message.__name__} has no key", "; give it a field or a property `key`"
-            if subscriber is not None and subscriber._handlers.keys().isdisjoint((message, Opaque)):
+            if subscriber is None or twin_of(subscriber, message):
+                continue
+            if subscriber._handlers.keys().isdisjoint((message, Opaque)):
                 text = f"{subscriber.__name__} does not handle {message.__name__} of {publisher.name}.{name}"
                 yield text, namesake(message, subscriber._handlers)
 

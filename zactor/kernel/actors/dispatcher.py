@@ -31,7 +31,7 @@ from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, BatchAsk, Cell, Mai
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.formats.wire import ENDLESS_NS, SHIELDED, opaque_parts
 from zactor.kernel.tracing import enter_batch
-from zactor.kernel.versions import read_message
+from zactor.kernel.versions import read_for, read_message, twin_of
 from zactor.message import BUILT_IN, Opaque, format_id
 from zactor.values.bulk import copied_pieces, take_apart
 from zactor.values.codec import encoded
@@ -130,6 +130,8 @@ class Dispatcher:
         handler = handlers.get(message.__class__) or handlers.get(Opaque)
         if handler is None and message.__class__ is Opaque and message.name in self._cell.wires:
             return handlers.get(self._cell.wires[message.name].message)
+        if handler is None and (twin := twin_of(self._cell.kind, message.__class__)):
+            return handlers.get(twin)
         return handler
 
     def give(self, mail: Mail) -> None:
@@ -389,6 +391,9 @@ def convert(cell: Cell, mail: Mail) -> bool:
             )
         elif message.__class__ is Opaque and message.name in cell.wires:
             mail.message = read_message(cell, message)
+        elif twin_of(cell.kind, message.__class__):  # as between processes, the receiver gets its own classes
+            body, pieces = take_apart(message, stays_here=True)
+            mail.message = read_for(cell.wires[message.wire], encoded(body), copied_pieces(pieces))
         else:
             return False
     except Exception:

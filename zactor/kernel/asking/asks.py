@@ -45,7 +45,7 @@ from zactor.kernel.asking.jobs import unheard
 from zactor.kernel.cell import FINISHING, BatchAsk, Cell, JobAsk, Mail, RemoteAsk, Wait, asking, sender_name
 from zactor.kernel.formats.layouts import answer_layout
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, SHIELDED, opaque_parts
-from zactor.kernel.versions import read_answer
+from zactor.kernel.versions import read_answer, twin_of
 from zactor.message import Message, Opaque, Ref, answer_copier, format_id
 from zactor.tracing.current import outgoing
 from zactor.tracing.w3c import FLAGS_AT, SAMPLED
@@ -207,7 +207,10 @@ def answer(
         error.__cause__ = None
     if ask.__class__ is Wait:
         if error is None and ask.message.__class__ not in kernel.trusted_answers:
-            kernel.answer_checks.check(ask.message.__class__, value, cell, ask.cell)
+            kind: Any = ask.message.__class__
+            if kind not in cell.handlers:
+                kind = twin_of(cell.kind, kind) or kind
+            kernel.answer_checks.check(kind, value, cell, ask.cell)
         if error is None and (value.__class__ not in SCALARS or ask.message.__class__ is Opaque):
             is_opaque = value.__class__ is Opaque or ask.message.__class__ is Opaque
             value, error = _converted(ask, value) if is_opaque else _copied(cell, ask, value)
@@ -283,6 +286,9 @@ def _copied(cell: Cell, ask: Wait, value: object) -> tuple[object, BaseException
     """Copy a mutable answer, so that two actors never share state. Return (value, error)."""
     message: Any = ask.message
     try:
+        if message.__class__ not in cell.handlers and (twin := twin_of(cell.kind, message.__class__)):
+            body, pieces = take_apart(value, twin.answer, stays_here=True)
+            return read_answer(message.__class__, Raw(encoded(body)), copied_pieces(pieces), "", None), None
         copy = answer_copier(message.__class__) or (copied if value.__class__.__hash__ is None else None)
         return value if copy is None else copy(value), None
     except Exception as problem:
