@@ -10,6 +10,7 @@ from contextlib import redirect_stderr, redirect_stdout
 import pytest
 import typer
 
+from zactor.cli.main import _terminal_for
 from zactor.values.terminal_guard import guarded_terminal, redraw_line, unguarded
 
 TEXT = "é\x1b[8m\x1b]0;x\x07\r\x9b\u202e"
@@ -22,11 +23,11 @@ WAYS = {
 }
 
 
-def shown(write, *, is_terminal=True, **options):
+def shown(write, *, is_terminal=True, guard=guarded_terminal, **options):
     screen = io.BytesIO()
     screen.isatty = lambda: is_terminal
     stream = io.TextIOWrapper(screen, "utf-8", write_through=True)
-    with redirect_stdout(stream), redirect_stderr(stream), guarded_terminal(**options):
+    with redirect_stdout(stream), redirect_stderr(stream), guard(**options):
         write()
     return screen.getvalue().decode()
 
@@ -56,6 +57,12 @@ def test_zactors_own_sequences_pass_in_their_order():
 
 def test_simulated_actors_keep_their_colours_and_nothing_else():
     assert shown(lambda: print("\x1b[31m\x1b[8m"), keeps_colours=True) == "\x1b[31m\\x1b[8m\n"
+
+
+def test_a_replay_under_pdb_is_guarded(monkeypatch):
+    monkeypatch.delenv("PYTHONBREAKPOINT", raising=False)
+
+    assert shown(WAYS["print"], guard=_terminal_for, name="replay", flags=["--pdb"]) == ESCAPED
 
 
 @pytest.mark.costly

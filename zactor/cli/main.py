@@ -358,11 +358,11 @@ def _invoke(arguments: list[str]) -> object:
 
 
 def _terminal_for(name: str, flags: Collection[str]) -> AbstractContextManager[None]:
-    """Return the guard of the terminal. A plugin, a debugger and inline actors may draw on the terminal themselves."""
+    """Return the guard of the terminal. A plugin, the user's own debugger and inline actors may draw on it."""
     from zactor.values.terminal_guard import guarded_terminal
 
     runs_actors = name in ("sim", "replay")
-    has_debugger = "--pdb" in flags or (runs_actors and os.environ.get("PYTHONBREAKPOINT", "") not in ("", "0"))
+    has_debugger = runs_actors and os.environ.get("PYTHONBREAKPOINT", "") not in ("", "0")
     if _is_of_users(name) or has_debugger or "--inline" in flags:
         return nullcontext()
     return guarded_terminal(keeps_colours=runs_actors)
