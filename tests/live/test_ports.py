@@ -24,7 +24,7 @@ from zactor.kernel.connections.progress import RATE_MIN, SECOND_NS
 from zactor.kernel.connections.rights import Rights
 from zactor.live import ports
 from zactor.live.net.curve import KeyPair, new_secret, secure
-from zactor.live.port_connections import PortConnections
+from zactor.live.port_connections import NO_DESCRIPTOR, STALE_NAMES_MAX, PortConnections
 from zactor.live.port_frames import IN_PYTHON
 from zactor.live.port_readers import PortReaders
 from zactor.live.port_sockets import SocketFile
@@ -87,24 +87,49 @@ def program(context: zmq.Context[Any]) -> Iterator[zmq.Socket[bytes]]:
 
 @pytest.mark.parametrize("is_paced", [False, True])
 @in_loop
-async def test_without_glibc_ipc_is_refused_for_a_paced_port_and_else_gets_a_warning(
-    runtime: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_paced: bool
-) -> None:
-    monkeypatch.setattr(ports, "names_unix_peers", lambda: False)
+async def test_a_port_that_gets_no_descriptors_warns_and_serves(runtime, monkeypatch, caplog, program, is_paced):
+    monkeypatch.setattr(zmq.backend, "Frame", object)
+    monkeypatch.setattr(ports, "best_functions", lambda: IN_PYTHON)
     listener = Listener(is_paced=is_paced)
-    by_tcp = await listener.listen("tcp://127.0.0.1:*")
-    by_ipc = await listener.listen(f"ipc://{runtime}/port")
+    program.set(zmq.ROUTING_ID, b"worker")
+    program.connect(await listener.listen(f"ipc://{runtime}/port"))
+    heard = []
+    for body in (b"one", b"two"):
+        program.send(body)
+        heard += await listener.hear()
+        listener.ports.begin(3, Say("actor", [[b"worker", bytes(4 << 20)]]))
+        assert len(program.recv()) == 4 << 20
+    program.close()
+    while [b"worker"] not in heard:
+        heard += await listener.hear()
     listener.ports.close()
 
-    assert (isinstance(by_tcp, Refused), isinstance(by_ipc, Refused)) == (False, is_paced)
-    assert "use tcp://" in (str(by_ipc) if is_paced else caplog.text)
+    assert [each[1:] for each in heard if each[0] == b"worker"] == [[b"one"], [b"two"], []]
+    assert "cffi" in caplog.text
 
 
 @in_loop
-async def test_a_pyzmq_whose_frames_have_no_properties_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(zmq.backend, "Frame", object)
+async def test_without_glibc_only_ipc_gets_a_warning(runtime, monkeypatch, caplog):
+    monkeypatch.setattr(ports, "names_unix_peers", lambda: False)
+    listener = Listener(is_paced=True)
+    await listener.listen("tcp://127.0.0.1:*")
+    address = await listener.listen(f"ipc://{runtime}/port")
+    listener.ports.close()
 
-    assert "cffi" in str(await Listener().listen("tcp://127.0.0.1:*"))
+    assert [text.split()[0] for text in caplog.messages if "glibc" in text] == [address]
+
+
+def test_names_without_descriptors_do_not_pile_up_beside_a_busy_worker():
+    connections = PortConnections()
+    connections.accepted(7)
+    for number in range(STALE_NAMES_MAX + 2):
+        connections.meet(b"worker", NO_DESCRIPTOR, is_unique=False)
+        connections.accepted(8)
+        connections.meet(b"client %d" % number, NO_DESCRIPTOR, is_unique=False)
+        connections.disconnected(8)
+    connections.assert_invariants()
+
+    assert connections.take_ended() == [b"client 0"]
 
 
 @in_loop
@@ -287,6 +312,22 @@ def test_a_connection_that_ends_before_it_is_met_is_reported() -> None:
 
     assert connections.meet(b"silent", 9, is_unique=False) == "replacing"
     assert connections.take_ended() == [b"spoke", b"silent"]
+
+
+@in_loop
+async def test_a_key_keeps_no_routing_id_whose_end_the_port_would_miss(context, monkeypatch) -> None:
+    monkeypatch.setattr("zactor.live.port_frames._descriptor_of", lambda _frame: NO_DESCRIPTOR)
+    monkeypatch.setattr(ports, "best_functions", lambda: IN_PYTHON)
+    client = KeyPair.of(new_secret())
+    listener = Listener(is_paced=True)
+    listener.ports.use_keys(SERVER.secret.decode(), {client.public.decode(): Rights("app")})
+    listener.ports.begin(1, ListenWithKeys("actor", "tcp://127.0.0.1:*", node="actor"))
+    with _dealer(context, await listener._told.get(), b"c", client) as program:
+        program.send(b"question")
+        heard = await _hear_until(listener, [b"app/c", b"question"])
+    listener.ports.close()
+
+    assert heard[-1] == [b"app/c"]
 
 
 @in_loop

@@ -17,8 +17,8 @@ from typing import NamedTuple
 import zmq
 
 from zactor.live.net.tcp import MORE, NOBLOCK, SNDMORE, Socket
-from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare
-from zactor.live.port_connections import KnownSender
+from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, has_properties
+from zactor.live.port_connections import NO_DESCRIPTOR, KnownSender
 from zactor.live.port_readers import MARK_BYTES, WrittenFlag
 from zactor.recording.compile import compiled_path
 from zactor.recording.tape import load
@@ -65,14 +65,14 @@ def _is_from(sender: KnownSender, frame: zmq.Frame) -> bool:
 
 def _descriptor_of(frame: zmq.Frame) -> int:
     try:
-        return int(frame.get(zmq.SRCFD))
+        return int(frame.get(zmq.SRCFD)) if has_properties() else NO_DESCRIPTOR
     except zmq.ZMQError:  # see `names_unix_peers`
-        return -1
+        return NO_DESCRIPTOR
 
 
 def _user_of(frame: zmq.Frame) -> str:
     try:
-        return str(frame.get("User-Id"))
+        return str(frame.get("User-Id")) if has_properties() else ""
     except zmq.ZMQError:  # libzmq has no property that is empty
         return ""
 

@@ -43,14 +43,21 @@ POLLIN = int(zmq.POLLIN)
 
 _event = struct.Struct("=hi")
 
+NO_PROPERTIES = (
+    "this pyzmq uses its cffi backend, which does not tell who has sent a message; use CPython, unset "
+    "PYZMQ_BACKEND, and run: pip install --force-reinstall --only-binary pyzmq pyzmq"
+)
+
+
+def has_properties() -> bool:
+    """Return whether pyzmq tells the connection and the key of a message."""
+    return hasattr(zmq.backend.Frame, "get")
+
 
 def require_properties() -> None:
-    """Raise `UserError` unless pyzmq tells the connection and the key of a message, which every listener needs."""
-    if not hasattr(zmq.backend.Frame, "get"):
-        raise UserError(
-            "this pyzmq uses its cffi backend, which does not tell who has sent a message; use CPython, unset "
-            "PYZMQ_BACKEND, and run: pip install --force-reinstall --only-binary pyzmq pyzmq"
-        )
+    """Raise `UserError` unless `has_properties`, for a socket that could not read any message without them."""
+    if not has_properties():
+        raise UserError(NO_PROPERTIES)
 
 
 class Monitor:
