@@ -24,6 +24,7 @@ from zactor.servers.sidecar import GatewayClient, Layout
 from zactor.servers.stateful_routes import OWN_PREFIX
 from zactor.topology.model import GET_RESULT, node_name
 
+from .declared_fields import DeclaredFields
 from .exposure import FEED, Exposure, is_about
 from .mirror import mirror_of
 
@@ -50,8 +51,8 @@ class MessageRoute:
     """
 
     __slots__ = (
-        "address", "contract", "decode_json", "is_published", "is_stream", "kind_at", "layout", "mirror", "name",
-        "node",
+        "address", "contract", "declared", "decode_json", "is_published", "is_stream", "kind_at", "layout", "mirror",
+        "name", "node",
     )  # fmt: skip
 
     def __init__(self, node: str, kind_at: str, contract: MessageContract, mirror: Any, *, is_published: bool) -> None:
@@ -65,6 +66,7 @@ class MessageRoute:
         self.layout = Layout(*contract.layout)
         self.decode_json = None if mirror is None else msgspec.json.Decoder(mirror).decode
         self.address = node
+        self.declared = DeclaredFields(node, contract)
 
     @property
     def label(self) -> str:
@@ -83,6 +85,7 @@ class MessageRoute:
         route.mirror = self.mirror
         route.layout = self.layout
         route.decode_json = self.decode_json
+        route.declared = self.declared
         route.address = address
         return route
 
@@ -309,6 +312,7 @@ class Catalog:
     def _build(self) -> None:
         """Make all routes anew from the nodes' contracts. The decoding structs of unchanged schemas are reused."""
         known = self._mirrors
+        former = (self.routes, self.topics)
         self._mirrors = {}
         self.routes = {}  # a new dict: `WebGateway._document` notices a change by its identity
         self.topics = {}
@@ -329,6 +333,10 @@ class Catalog:
                 for place in {actor, own if is_whole else actor}:  # the node's name means all its replicas
                     if self.exposure.covers(place, name):
                         self.topics[place, name] = MessageRoute(place, own, message, None, is_published=True)
+        for before, now in zip(former, (self.routes, self.topics), strict=True):
+            for key, route in now.items():
+                if key in before and before[key].contract == route.contract:
+                    route.declared = before[key].declared  # it knows which warnings were given
 
     def _add_former_names(self, actor: str, node: str, contract: NodeContract, known: dict[bytes, Any]) -> None:
         """Serve a message that has kept its wire name also by the last part of that name, which its callers know."""

@@ -174,6 +174,8 @@ class GatewayService:
             return self.message_here(route, body, form)
         if form == "json":
             check_json(body)
+        elif route.declared.takes_bytes:
+            route.declared.warn_of_base64(body)
         made = await self._accepted_by_node(route, body if form == "json" else encoded(body), form)
         return _message_of(route, made.body, made.blobs, made.layout and Layout(*made.layout))
 
@@ -183,6 +185,8 @@ class GatewayService:
         The route must have a `mirror`, and the body's limits were checked.
         """
         assert route.decode_json is not None
+        if form != "json" and route.declared.takes_bytes:
+            route.declared.warn_of_base64(body)
         try:
             fields = route.decode_json(body) if form == "json" else msgspec.convert(body, route.mirror)
         except (msgspec.DecodeError, UnicodeError, RecursionError) as problem:
@@ -396,6 +400,8 @@ def plain_here(route: MessageRoute, output: Opaque) -> Any:
             value.update(zip(bulk, output.blobs, strict=True))
         if route.contract.wire.startswith(OWN_PREFIX):
             DURABLE_REQUESTS.get(f"the message {route.name}").hide_errors(route.contract.wire, value)
+        elif route.contract.output_parts:
+            route.declared.trim(value)
         msgspec.json.encode(value)  # raises for a key that JSON cannot have, such as a tuple
         return msgspec.to_builtins(value, builtin_types=(bytes,))
     except (ValueError, TypeError, AttributeError, LookupError):  # an object, or another version of its class

@@ -213,6 +213,7 @@ def test_one_module_reads_the_annotations_of_users():
     files = [path for package in ("zactor", "nodes") for path in (ROOT / package).rglob("*.py")]
 
     assert {str(path.relative_to(ROOT / "zactor")) for path in files if reads.search(path.read_text())} == {
+        "cli/typer_internals.py",  # it reads those of commands, as typer has just done
         "values/hints.py",
         "classes/method_messages.py",  # it only writes those of a new class
         "classes/class_line.py",  # it reads only the names of parameters

@@ -9,13 +9,13 @@ from typing import Any
 from zactor import errors
 from zactor.actor import Actor, describe
 from zactor.contracts.model import FailureContract, LayoutParts, MessageContract, NodeContract
-from zactor.contracts.outputs import form_of
+from zactor.contracts.outputs import declared_parts, form_of
 from zactor.contracts.schemas import docstring_of, schema_of
 from zactor.declarations import by_names
 from zactor.errors import Failure, warn_user
 from zactor.message import Message, Opaque, Ref, is_stream, item_type
 from zactor.values.secret import holds_secret
-from zactor.values.shapes import class_of, types_in
+from zactor.values.type_descriptions import describe_type
 
 
 @functools.lru_cache(maxsize=1024)
@@ -30,7 +30,7 @@ def contract_of(kind: type[Actor], layout_of: Callable[[Any], LayoutParts]) -> N
         found = {}
         for name, message in _by_routes(kind, messages).items():
             try:
-                if not is_published and Ref in map(class_of, types_in(message)):
+                if not is_published and any(each.own is Ref for each in describe_type(message).walk()):
                     left_out[name] = "it has a Ref, by which a caller could reach any actor"
                 elif message is not Opaque:
                     found[name] = _contract(message, layout_of(message), is_published)
@@ -80,6 +80,7 @@ def _contract(message: type[Message[Any]], layout: LayoutParts, is_published: bo
         holds_secret=holds_secret(message),
         has_plain_fields=is_plain,
         output_form=form_of(output),
+        output_parts=declared_parts(output),
     )
 
 

@@ -17,7 +17,9 @@ from zactor.contracts.model import BodyFormat
 from zactor.errors import warn_user
 from zactor.values import words
 from zactor.values.converting import Converter, FieldPath, RereadValue, WrongValueError, problem_in
-from zactor.values.shapes import types_in
+from zactor.values.given_fields import keep_given_fields
+from zactor.values.shapes import cached_by_type
+from zactor.values.type_descriptions import describe_type
 
 TEXT_LENGTH_MAX = 300
 """The most characters of an error's reason, and of one step in its path. Both may repeat the caller's input."""
@@ -41,7 +43,7 @@ def accepted(kind: Any, content: bytes, form: BodyFormat) -> Any:
 
     Raises `WrongField`, and any other exception that a user's validator raises.
     """
-    has_decimals = form == "json" and decimal.Decimal in types_in(kind)
+    has_decimals = form == "json" and _has_decimals(kind)
     decode: Callable[[bytes], Any] = msgspec.msgpack.decode
     if form != "msgpack":
         decode = words.decoder(Any) if has_decimals else msgspec.json.decode
@@ -58,4 +60,10 @@ def accepted(kind: Any, content: bytes, form: BodyFormat) -> Any:
     for each in reread:  # Python shows each text once, so the text has nothing of the caller's input
         with contextlib.suppress(UserWarning):  # a filter that makes errors of warnings must refuse no request
             warn_user(f"{kind.__name__}.{each.path[0]}: {each.as_warning()}")
+    keep_given_fields(message)
     return message
+
+
+@cached_by_type
+def _has_decimals(kind: Any) -> bool:
+    return any(each.own is decimal.Decimal for each in describe_type(kind).walk())

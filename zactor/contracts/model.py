@@ -21,6 +21,20 @@ LayoutParts: TypeAlias = tuple[str, bytes]
 BodyFormat: TypeAlias = Literal["json", "msgpack"]
 
 
+class DeclaredPart(msgspec.Struct, frozen=True):
+    """The keys that one part of an output may have. A union may have the keys of all its classes.
+
+    A number is the index of an inner part in `MessageContract.output_parts`. None means a part without declared keys.
+    """
+
+    fields: dict[str, int | None]
+    is_open: bool
+    """Whether a map may have further keys. `others` is the part for their values."""
+    others: int | None
+    items: tuple[int | None, ...]
+    """The parts for the items of an array. The last one serves all further items."""
+
+
 class MessageContract(msgspec.Struct, frozen=True):
     """The description of one class of messages that a node handles or publishes.
 
@@ -46,6 +60,8 @@ class MessageContract(msgspec.Struct, frozen=True):
     "plain" is the form that callers get. "fields" is an array of such values, whose names are in the layout. For
     "other" the gateway sends `RenderOutput`.
     """
+    output_parts: tuple[DeclaredPart, ...] = ()
+    """The declared keys of the output, with the whole output first. Empty if there are none, or before 0.8."""
 
     @property
     def definition(self) -> Schema:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import enum
 from collections import deque
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, repeat
 from pathlib import PurePath
@@ -12,26 +13,22 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.values import words
+from zactor.contracts.model import DeclaredPart
+from zactor.errors import warn_user
+from zactor.values import models, words
+from zactor.values.classes import allows_extra
 from zactor.values.codec import PLAIN
 from zactor.values.fields import tag_of
 from zactor.values.renames import former_names_of
 from zactor.values.secret import BLANK, hidden, holds_secret, is_secret
 from zactor.values.shapes import (
-    arms_of,
-    class_of,
-    is_array_like,
     is_model,
     is_struct,
-    item_types,
-    names_of,
-    pair_types,
-    resolved,
-    types_in,
-    types_of,
 )
+from zactor.values.type_descriptions import SORTS_WITH_FIELDS, TYPES_MAX, TypeDescription, describe_type
 
 _as_text = words.plain_or(str)
+_ANY = describe_type(Any)
 
 
 def rendered(value: Any, annotation: Any = Any) -> Any:
@@ -48,55 +45,108 @@ def rendered(value: Any, annotation: Any = Any) -> Any:
     if isinstance(value, enum.Enum):
         return rendered(value.value)
     if is_model(kind):
-        own = class_of(_declared(kind, annotation))
+        own = _declared(kind, annotation).own
         dump = value.model_dump if own is kind else partial(own.__pydantic_serializer__.to_python, value)
         return hidden(dump(mode="json", by_alias=True, warnings=False, fallback=rendered))
     if is_struct(kind):
-        declared = _declared(kind, annotation)
-        types = types_of(declared)
         tag = tag_of(kind)
         shown: dict[str, Any] = {} if tag is None else {tag.field: tag.value}
-        for attribute, name in names_of(class_of(declared)):
-            field = getattr(value, attribute)
-            if field is not msgspec.UNSET:
-                shown[name] = rendered(field, types[attribute])
+        for field in _declared(kind, annotation).fields:
+            if (item := getattr(value, field.attribute)) is not msgspec.UNSET:
+                shown[field.name] = rendered(item, field.type.annotation)
         return shown
     if isinstance(value, Mapping):
-        declared = _declared(kind, annotation)
-        types = types_of(declared)  # of a typed dict
-        _, item = pair_types(declared)
-        return {_key(rendered(key)): rendered(each, types.get(key, item)) for key, each in value.items()}
+        arms = describe_type(annotation).arms
+        types = {field.name: field.type.annotation for arm in reversed(arms) for field in arm.fields}
+        if types and not any(map(_is_open, arms)):
+            _warn_of_omitted(next(arm.own for arm in arms if arm.fields), value.keys() - types.keys())
+            value = {key: each for key, each in value.items() if key in types}
+        other = next((arm.parts[1].annotation for arm in arms if arm.sort == "dict"), Any)
+        return {_key(rendered(key)): rendered(each, types.get(key, other)) for key, each in value.items()}
     if isinstance(value, list | tuple | set | frozenset | deque):
-        declared = _declared(kind, annotation)
+        arms = tuple(arm for arm in describe_type(annotation).arms if arm.sort in ("many", "tuple", "named tuple"))
+        declared = min(arms, key=lambda arm: arm.own is not kind).item_types(len(value)) if arms else ()
         # `map` ends at the shorter input, so `repeat` keeps items that have no declared type.
-        items = chain(types_of(declared).values() or item_types(declared, len(value)), repeat(Any))
-        return list(map(rendered, value, items))
+        return list(map(rendered, value, chain((each.annotation for each in declared), repeat(Any))))
     return msgspec.to_builtins(words.plain(value), builtin_types=(bytes,), enc_hook=_as_text)
 
 
-def _declared(kind: type, annotation: Any) -> Any:
-    """Return the type in `annotation` by which an object of the class `kind` is rendered.
+def _declared(kind: type, annotation: Any) -> TypeDescription:
+    """Return the nearest base of a class with fields that `annotation` declares.
 
-    For a class with fields, this is the nearest declared base. A declared base without any field, such as `Message`,
-    hides nothing. For a collection, this is the declared collection of the same sort.
+    A declared base without any field, such as `Message`, hides nothing.
     """
-    arms = {class_of(arm): arm for arm in _arms(annotation)}
-    if is_model(kind) or is_struct(kind):
-        nearest = next((arms[base] for base in kind.__mro__ if base in arms), kind)
-        has_fields = getattr(nearest, "__pydantic_fields__", None) or names_of(class_of(nearest))
-        return nearest if has_fields else kind
-    is_mapping = issubclass(kind, Mapping)
-    collections = (own for own in arms if isinstance(own, type) and issubclass(own, Collection))
-    like = (arms[own] for own in collections if issubclass(own, Mapping) == is_mapping and own not in (str, bytes))
-    return arms.get(kind) or next(like, Any)
+    arms = {arm.own: arm for arm in describe_type(annotation).arms}
+    nearest = next((arms[base] for base in kind.__mro__ if base in arms), None)
+    if nearest is None or not nearest.fields:
+        return describe_type(kind)
+    if nearest.own is not kind:
+        names = {field.attribute for field in describe_type(kind).fields}
+        _warn_of_omitted(nearest.own, names - {field.attribute for field in nearest.fields})
+    return nearest
 
 
-def _arms(annotation: Any) -> list[Any]:
-    """Return the types of a union, with nested unions flattened."""
-    arms = arms_of(resolved(annotation))
-    if len(arms) == 1:
-        return list(arms)
-    return [each for arm in arms for each in _arms(arm)]
+def _warn_of_omitted(declared: type, names: Collection[Any]) -> None:
+    """Name the fields that a caller does not get. Python shows each text once."""
+    if names:
+        with contextlib.suppress(UserWarning):  # a filter that makes errors of warnings must fail no request
+            listed = ", ".join(sorted(map(str, names)))
+            warn_user(f"a gateway's callers do not get the fields that {declared.__name__} lacks: {listed:.300}")
+
+
+def declared_parts(annotation: Any) -> tuple[DeclaredPart, ...]:
+    """Return the keys that each part of an output may have, for a gateway that shows it without its classes."""
+    unions: list[list[TypeDescription]] = []
+    kinds: list[list[Any]] = []
+
+    def index_of(types: Iterable[TypeDescription]) -> int | None:
+        arms = list({id(arm): arm for each in types for arm in _arms_in_dump(each)}.values())
+        if any(arm.sort == "any" for arm in arms) or not any(each.fields for arm in arms for each in arm.walk()):
+            return None
+        if (key := [arm.kind for arm in arms]) not in kinds and len(kinds) < TYPES_MAX:
+            kinds.append(key)
+            unions.append(arms)
+        return kinds.index(key) if key in kinds else None
+
+    parts = []
+    if form_of(annotation) != "other":
+        index_of([describe_type(annotation)])
+    for arms in unions:  # the list grows during the loop
+        keys = [_keys_of(arm) for arm in arms]
+        others = [arm.parts[1] if arm.sort == "dict" else _ANY for arm in arms if _is_open(arm)]
+        of_dicts = [arm.parts[1] for arm in arms if arm.sort == "dict"]
+        fields = {name: index_of([*(each[name] for each in keys if name in each), *of_dicts]) for name in chain(*keys)}
+        arrays = [types for arm in arms if (types := arm.item_types(1))]
+        places = range(max(map(len, arrays), default=0))
+        items = tuple(index_of(types[min(place, len(types) - 1)] for types in arrays) for place in places)
+        parts.append(DeclaredPart(fields, bool(others) or not fields, index_of(others), items))
+    return tuple(parts)
+
+
+def _arms_in_dump(described: TypeDescription) -> Iterator[TypeDescription]:
+    """Yield the arms of a type, with a root model replaced by its root. A model that dumps itself may be anything."""
+    for arm in described.arms:
+        if arm.sort == "model" and models.chooses_own_keys(arm.own):
+            yield _ANY
+        elif arm.sort == "model" and arm.own.__pydantic_root_model__:
+            yield from _arms_in_dump(arm.fields[0].type)
+        else:
+            yield arm
+
+
+def _keys_of(described: TypeDescription) -> dict[str, TypeDescription]:
+    keys = {field.name: field.type for field in described.fields}
+    if described.sort == "model":
+        unknown = [*described.own.model_computed_fields, *(keys if models.has_own_dump(described.own) else ())]
+        keys |= dict.fromkeys(unknown, _ANY)
+    return keys | {described.tag.field: _ANY} if described.tag else keys
+
+
+def _is_open(described: TypeDescription) -> bool:
+    """Return whether a value of a type may be a map with any keys."""
+    if described.sort in SORTS_WITH_FIELDS:
+        return not described.fields or (described.sort == "model" and allows_extra(described.own))
+    return described.sort in ("any", "dict") or described.own is object
 
 
 def _key(key: Any) -> Any:
@@ -110,19 +160,19 @@ def form_of(annotation: Any) -> Literal["plain", "fields", "other"]:
     """
     if holds_secret(annotation):
         return "other"
-    kind = resolved(annotation)
-    if is_array_like(class_of(kind)) and tag_of(class_of(kind)) is None:
-        parts = (part for field in types_of(kind).values() for part in types_in(field))
+    whole = describe_type(annotation)
+    if whole.sort == "struct" and whole.is_positional and whole.tag is None:
+        parts = (part for field in whole.fields for part in field.type.walk())
         return "fields" if all(map(_travels_as_rendered, parts)) else "other"
-    return "plain" if all(map(_travels_as_rendered, types_in(kind))) else "other"
+    return "plain" if all(map(_travels_as_rendered, whole.walk())) else "other"
 
 
-def _travels_as_rendered(kind: Any) -> bool:
+def _travels_as_rendered(described: TypeDescription) -> bool:
     """Return whether a value of a type, decoded without its class, already looks as a gateway's caller must see it.
 
     The type's parts are not checked.
     """
-    own = class_of(kind)
+    own = described.own
     if is_model(own):
         fields = (*own.model_fields.values(), *own.model_computed_fields.values())
         has_alias = any(each.alias or getattr(each, "serialization_alias", None) for each in fields)

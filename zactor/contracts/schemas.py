@@ -30,8 +30,6 @@ from zactor.contracts.outputs import rendered
 from zactor.values import rules
 from zactor.values.classes import base_of
 from zactor.values.fields import (
-    CallerField,
-    fields_in,
     has_named_fields,
     is_collection,
     limits_of,
@@ -39,7 +37,8 @@ from zactor.values.fields import (
     union_arms,
 )
 from zactor.values.secret import holds_secret, is_secret
-from zactor.values.shapes import Bulk, Ref, class_of, is_model, is_row, pair_types, resolved, types_of, unit_of
+from zactor.values.shapes import Bulk, Ref, class_of, is_model, resolved, unit_of
+from zactor.values.type_descriptions import FieldDescription, describe_type
 
 DEFS = "#/$defs/"
 
@@ -221,7 +220,7 @@ class _SchemaWriter:
 
     def _object(self, kind: Any) -> Schema:
         own = class_of(kind)
-        fields = fields_in(kind)
+        fields = describe_type(kind).input_fields()
         config = getattr(own, "__struct_config__", None)
         is_array = config is not None and config.array_like
         is_usual_form = is_array == (kind is self._root)  # a gateway encodes a message as an array, its parts as maps
@@ -236,8 +235,8 @@ class _SchemaWriter:
             self.is_plain = False
         return {"type": "object", "properties": properties, "required": required, "additionalProperties": False}
 
-    def _field(self, field: CallerField) -> Schema:
-        schema = self.of(field.type)
+    def _field(self, field: FieldDescription) -> Schema:
+        schema = self.of(field.type.annotation)
         if field.is_required:
             return schema
         if type(field.default).__name__ == "FieldInfo":
@@ -249,17 +248,21 @@ class _SchemaWriter:
             )
         # Another factory may give a new value each time, so only the node can fill in its default.
         default = field.factory() if field.factory in _EMPTY_FACTORIES else field.default
-        is_shown = default is not msgspec.NODEFAULT and default is not msgspec.UNSET and not holds_secret(field.type)
+        is_shown = (
+            default is not msgspec.NODEFAULT
+            and default is not msgspec.UNSET
+            and not holds_secret(field.type.annotation)
+        )
         if not is_shown or (isinstance(default, float) and not math.isfinite(default)):
             self.is_plain = False
             return schema
         return schema | {"default": msgspec.to_builtins(rendered(default), str_keys=True)}
 
     def _collection(self, kind: Any) -> Schema:
-        own = class_of(kind)
-        parts = typing.get_args(kind)
-        if issubclass(own, Mapping):
-            key, item = pair_types(kind)
+        described = describe_type(kind)
+        own = described.own
+        if described.sort == "dict":
+            key, item = (each.annotation for each in described.parts)
             self.is_plain &= own is dict and key in (str, Any)
             names = {"pattern": "^(0|-?[1-9][0-9]{0,17})$"} if key is int else self.of(key)
             has_rule = key not in (str, Any) and (key is int or names.get("type") == "string")
@@ -267,16 +270,16 @@ class _SchemaWriter:
             if has_rule:
                 schema["propertyNames"] = names
             return schema
-        if is_row(own) or (own is tuple and parts and parts[-1] is not Ellipsis):
+        items = [self.of(each.annotation) for each in described.item_types(1)]
+        if described.sort != "many":
             self.is_plain = False
-            items = [self.of(each) for each in (types_of(kind).values() if is_row(own) else parts)]
             least = len(items) - len(getattr(own, "_field_defaults", ()))
             # Several tools misread `prefixItems` in an answer. The looser form is true as well.
             is_exact = self._mode == "validation" or not items
             places: Schema = {"prefixItems": items, "items": {}} if is_exact else {"items": {"anyOf": items}}
             return {"type": "array", **places, "minItems": least, "maxItems": len(items)}
         self.is_plain &= own in (list, tuple)
-        return {"type": "array", "items": self.of(parts[0] if parts else Any)}
+        return {"type": "array", "items": items[0]}
 
     def _other(self, kind: Any) -> Schema:
         """Return the schema of a type that only the node's process can convert."""

@@ -39,6 +39,7 @@ from zactor.servers.stateful_routes import DURABLE_REQUESTS
 from zactor.topics import Interest
 from zactor.tracing.current import caller_trace
 from zactor.units import to_ns
+from zactor.values.given_fields import keep_given_fields
 
 if TYPE_CHECKING:
     from zactor.tracing.spans import SpanMaker
@@ -62,7 +63,7 @@ def is_possible() -> bool:
 
 def client() -> AsyncClient:
     """Return a new client of the actor's own topology, for `async with`."""
-    return _SidecarClient(_OwnBooks(*_caller()))
+    return _ApplicationClient(_OwnBooks(*_caller()))
 
 
 def gateway_client() -> GatewayClient:
@@ -129,6 +130,14 @@ class _SidecarClient(AsyncClient):
     def _look(self) -> None:
         super()._look()
         self._looked_ns = ENDLESS_NS  # its book is never stale
+
+
+class _ApplicationClient(_SidecarClient):
+    """The client of a web application, which passes on the models that its callers have filled in."""
+
+    def _resolve(self, node: Any, message: object, what: Right) -> Any:
+        keep_given_fields(message)
+        return super()._resolve(node, message, what)
 
 
 class GatewayClient(_SidecarClient):

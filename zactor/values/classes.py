@@ -285,12 +285,22 @@ def made_as_by_msgspec(kind: Any, fields: Mapping[str, Any]) -> Any:
     return value
 
 
+class GivenFields(set[str]):
+    """The `model_fields_set` of a model whose receivers must learn which fields are set: see `given_fields.py`."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return repr(set(self))
+
+
 def model_of(kind: Any, fields: dict[str, Any], is_set: Collection[str] | None = None) -> Any:
     """Make a model that has exactly these fields, and no private or extra values. This is a fast path of `made`."""
     model = object.__new__(kind)
     set_slot = object.__setattr__
     set_slot(model, "__dict__", fields)
-    set_slot(model, "__pydantic_fields_set__", set(fields if is_set is None else is_set))
+    as_set = GivenFields if is_set.__class__ is GivenFields else set
+    set_slot(model, "__pydantic_fields_set__", as_set(fields if is_set is None else is_set))
     set_slot(model, "__pydantic_extra__", None)
     set_slot(model, "__pydantic_private__", None)
     return model
@@ -303,6 +313,8 @@ def _model(kind: Any, values: dict[str, Any], fields: Mapping[str, Any], is_set:
     private = {name: values.pop(name) for name in kind.__private_attributes__ if name in values}
     public_names = {*values, *(extra or ())}
     given = public_names.intersection(fields if is_set is None else is_set)
+    if is_set.__class__ is GivenFields:
+        given = GivenFields(given)
     parts: dict[str, Any] = {"__dict__": values, "__pydantic_fields_set__": given}
     if not kind.__pydantic_root_model__:
         parts |= {"__pydantic_extra__": extra, "__pydantic_private__": None}

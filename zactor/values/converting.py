@@ -27,10 +27,11 @@ from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
-from zactor.errors import UserError
+from zactor.errors import Refused, UserError
 from zactor.units import ByteSize, Duration, Nanoseconds, Unit, parse_duration
 from zactor.values import arrays, classes, models, rules
-from zactor.values.fields import fields_in, has_named_fields, is_collection, limits_of, tag_of, union_arms
+from zactor.values.fields import has_named_fields, is_collection, limits_of, tag_of, union_arms
+from zactor.values.given_fields import ignored_keys
 from zactor.values.reading import concrete, value_of
 from zactor.values.secret import BLANK, holds_secret
 from zactor.values.shapes import (
@@ -43,15 +44,12 @@ from zactor.values.shapes import (
     is_model,
     is_row,
     is_struct,
-    item_types,
     names_of,
-    pair_types,
     resolved,
-    types_in,
-    types_of,
     unit_of,
 )
 from zactor.values.text import did_you_mean, word
+from zactor.values.type_descriptions import describe_type
 
 FieldPath: TypeAlias = tuple[str | int, ...]
 
@@ -75,13 +73,19 @@ _STANDARD_MODULES = ("builtins", "datetime", "uuid", "typing", "collections.abc"
 class WrongValueError(Exception):
     """A plain value does not fit its declared type. `path` has the keys and indexes of the wrong part.
 
-    `got` is msgspec's own wording of the problem, or "" if msgspec did not find the problem.
+    `got` is msgspec's own wording of the problem, or "" if msgspec did not find the problem. `is_of_key` says that
+    the last key of the path is unknown, or is a tag that names another type.
     """
 
-    def __init__(self, path: FieldPath, message: str, got: str = "") -> None:
+    def __init__(self, path: FieldPath, message: str, got: str = "", *, is_of_key: bool = False) -> None:
         super().__init__(message)
         self.path = path
         self.got = got
+        self.is_of_key = is_of_key
+
+    def is_about_value_at(self, path: FieldPath) -> bool:
+        """Return whether the type knows the key at `path`, and has refused something in its value."""
+        return self.path[: len(path)] == path and not (self.is_of_key and self.path == path)
 
     def as_warning(self) -> str:
         """Return the text of an error that was tolerated."""
@@ -94,6 +98,14 @@ class RereadValue(WrongValueError):
     def as_warning(self) -> str:
         """Return the text as it is: here zactor does not act as earlier versions did."""
         return str(self)
+
+
+class _FittingArm(NamedTuple):
+    """The value that one type of a union has made, the keys that its models have ignored, and its tolerated errors."""
+
+    value: Any
+    ignored: set[FieldPath]
+    tolerated: list[WrongValueError]
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -150,7 +162,7 @@ class Converter:
 
     # --- unions, objects and collections
     def _one_of(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
-        """Convert a value to the first type of a union that takes it. If none does, raise the most useful error."""
+        """Convert a value to the first type of a union that takes all of it. If none fits, raise the best error."""
         arms = union_arms(resolved(annotation))
         if plain is None and type(None) in arms:
             return None
@@ -167,6 +179,7 @@ class Converter:
         errors: list[WrongValueError] = []
         may_bend = self.tolerated is not None or (self.has_whole_floats and _has_quantity(annotation))
         for is_lenient in (False, True) if may_bend else (False,):  # a type that fits exactly wins
+            fitting: list[_FittingArm] = []
             for arm in others:
                 tolerated: list[WrongValueError] = []  # one for each trial, so a type that fails leaves no warning
                 trial = dataclasses.replace(
@@ -181,12 +194,35 @@ class Converter:
                 except WrongValueError as error:
                     errors.append(error)
                     continue
-                if self.tolerated is not None:
-                    self.tolerated.extend(tolerated)
-                return value
+                except Exception as problem:  # a validator need not expect the input of an earlier type
+                    if not fitting or isinstance(problem, Refused):
+                        raise
+                    continue
+                fitting.append(_FittingArm(value, set(ignored_keys(value, plain, path)), tolerated))
+                if not fitting[-1].ignored:
+                    break
+            if fitting:
+                return self._least_lossy(fitting, errors, plain, path)
         # The writer probably meant the type whose tag fits, and in which the conversion came furthest.
         of_tags = {(*path, tag.field) for tag in tags}
         raise max(errors, key=lambda each: (each.path not in of_tags, len(each.path)))
+
+    def _least_lossy(
+        self, fitting: list[_FittingArm], errors: list[WrongValueError], plain: Any, path: FieldPath
+    ) -> Any:
+        """Return the first value that ignores the fewest keys.
+
+        If another type has refused the value of such a key, the caller has meant that type. Else a part refund with a
+        wrong amount would become a whole refund.
+        """
+        best = min(fitting, key=lambda each: len(each.ignored))
+        given = [key for key in best.ignored if _part_at(plain, key[len(path) :]) is not None]
+        meant = [each for each in errors if any(each.is_about_value_at(key) for key in given)]
+        if self.tolerated is not None:
+            self.tolerated.extend([*best.tolerated, *meant])
+        elif meant:
+            raise meant[0]
+        return best.value
 
     def _object(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         kind = resolved(annotation)
@@ -198,18 +234,18 @@ class Converter:
         _check_tag(own, plain, path, is_required=not self.is_written)
         plain = self._known_keys(kind, plain, path)
         values = {}
-        for field in fields_in(kind, has_all=self.is_written):
+        for field in describe_type(kind).input_fields(has_all=self.is_written):
             place = (*path, field.name)
             if field.name not in plain:
                 if field.is_required:
                     raise WrongValueError(place, "missing field")
                 continue
             try:
-                values[field.attribute] = self.value(field.type, plain[field.name], place)
+                values[field.attribute] = self.value(field.type.annotation, plain[field.name], place)
             except WrongValueError as wrong:
-                if field.type == hints_of(own)[field.attribute]:  # else it stands for a type variable
+                if field.type.annotation == hints_of(own)[field.attribute]:  # else it stands for a type variable
                     raise
-                values[field.attribute] = self._in_spite_of(wrong, field.type, plain[field.name])
+                values[field.attribute] = self._in_spite_of(wrong, field.type.annotation, plain[field.name])
         try:
             if self.is_written and dataclasses.is_dataclass(own):
                 return classes.made_as_by_msgspec(own, values)
@@ -220,7 +256,7 @@ class Converter:
     def _known_keys(self, kind: Any, plain: dict[Any, Any], path: FieldPath) -> dict[Any, Any]:
         """Return the input for an object by the names of its fields. Raises `WrongValueError` for any other key."""
         own = class_of(kind)
-        names = [each.name for each in fields_in(kind, has_all=self.is_written)]
+        names = [each.name for each in describe_type(kind).input_fields(has_all=self.is_written)]
         tag = tag_of(own)
         if self.is_written:
             plain = _by_wire_names(own, plain)
@@ -232,7 +268,7 @@ class Converter:
                 text = f"{own.__name__} has no field {word(key)}.{hint or f' It has: {_listed(names)}.'}"
             else:
                 text = f"unknown field.{hint or f' {own.__name__} has: {_listed(names)}'}"
-            raise WrongValueError((*path, str(key)), text)
+            raise WrongValueError((*path, str(key)), text, is_of_key=True)
         return plain
 
     def _collection(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
@@ -245,12 +281,12 @@ class Converter:
             self._checked(typing.Annotated[container, *limits], kind, plain, path)
         items: Any
         if isinstance(plain, dict):
-            key, item = pair_types(kind)
+            key, item = (each.annotation for each in describe_type(kind).parts)
             items = {
                 self._key(key, name, path): self.value(item, each, (*path, str(name))) for name, each in plain.items()
             }
         else:
-            declared = _item_types(kind, len(plain))
+            declared = [each.annotation for each in describe_type(kind).item_types(len(plain))]
             required_count = len(declared) - len(getattr(own, "_field_defaults", ()))
             if not required_count <= len(plain) <= len(declared):
                 raise WrongValueError(path, f"expected an array of length {len(declared)}")
@@ -308,7 +344,7 @@ class Converter:
             return rules.validated(annotation, plain)
         except ValueError as problem:
             steps, because = rules.first_error(problem)
-            raise WrongValueError((*path, *steps), because) from None
+            raise WrongValueError((*path, *steps), because, is_of_key=rules.is_of_other_type(problem)) from None
 
     def _for_pydantic(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         try:
@@ -399,32 +435,42 @@ class _PartMapper:
             return self._in_union(arms_of(resolved(annotation)), plain, path)
         if traits.unit is not None or not isinstance(plain, dict | list):
             return self._leaf(annotation, plain, path)
-        kind = resolved(annotation)
+        described = describe_type(annotation)
+        kind = described.kind
         if isinstance(plain, dict) and is_model(own):
             return _model_with_digits(own, plain)
         if isinstance(plain, dict) and has_named_fields(own):
             plain = _by_wire_names(own, plain) if self._keys is None else self._keys(kind, plain, path)
-            declared = {each.name: each.type for each in fields_in(kind, has_all=True)}
+            declared = {each.name: each.type.annotation for each in described.fields}
             return {key: self.mapped(declared.get(key, Any), item, (*path, key)) for key, item in plain.items()}
-        if isinstance(plain, dict) and is_collection(own) and issubclass(own, Mapping):
-            _, item_type = pair_types(kind)
+        if isinstance(plain, dict) and described.sort == "dict":
+            item_type = described.parts[1].annotation
             return {key: self.mapped(item_type, item, (*path, key)) for key, item in plain.items()}
-        if isinstance(plain, list) and is_collection(own) and len(inner := _item_types(kind, len(plain))) >= len(plain):
-            return [self.mapped(inner[index], item, (*path, index)) for index, item in enumerate(plain)]
+        if (
+            isinstance(plain, list)
+            and is_collection(own)
+            and len(inner := described.item_types(len(plain))) >= len(plain)
+        ):
+            return [self.mapped(inner[index].annotation, item, (*path, index)) for index, item in enumerate(plain)]
         return self._leaf(annotation, plain, path)
 
     def _in_union(self, arms: tuple[Any, ...], plain: Any, path: FieldPath) -> Any:
-        """Go on with the first type of a union that takes the value."""
+        """Go on with the first type of a union that takes the value, and ignores the fewest of its keys."""
         others = [arm for arm in arms if arm is not type(None)]
         if plain is None and len(others) < len(arms):
             return None
         if len(others) == 1:
             return self.mapped(others[0], plain, path)
-        for arm in others:
-            with contextlib.suppress(WrongValueError):
+        ignored_counts: dict[int, int] = {}
+        for index, arm in enumerate(others):
+            with contextlib.suppress(Exception if ignored_counts else WrongValueError):
                 # Only a trial, to choose the type. A mapper has no flags, so the trial has the most lenient ones.
-                Converter(tolerated=[]).value(arm, plain)
-                return self.mapped(arm, plain, path)
+                ignored_counts[index] = len([*ignored_keys(Converter(tolerated=[]).value(arm, plain), plain, ())])
+                if not ignored_counts[index]:
+                    return self.mapped(arm, plain, path)
+        with contextlib.suppress(WrongValueError):
+            if ignored_counts:
+                return self.mapped(others[min(ignored_counts, key=ignored_counts.__getitem__)], plain, path)
         return floats(plain)
 
 
@@ -596,13 +642,8 @@ def problem_in(error: msgspec.ValidationError) -> tuple[FieldPath, str]:
 
 def _choices_of(annotation: Any) -> list[object]:
     """Return the values that the literals and enums of a type allow, as people write them."""
-    choices: list[object] = []
-    for arm in arms_of(annotation):
-        if typing.get_origin(arm) is typing.Literal:
-            choices += typing.get_args(arm)
-        elif isinstance(arm, type) and issubclass(arm, enum.Enum):
-            choices += [member.value for member in arm]
-    return choices
+    members = [member for arm in describe_type(annotation).arms for member in arm.members.values()]
+    return list(dict.fromkeys(each.value if isinstance(each, enum.Enum) else each for each in members))
 
 
 def _part_at(plain: Any, path: FieldPath) -> Any:
@@ -622,7 +663,7 @@ def _check_tag(own: Any, plain: Any, path: FieldPath, *, is_required: bool) -> N
     if tag is None or not isinstance(plain, dict):
         return
     if plain.get(tag.field) != tag.value and (is_required or tag.field in plain):
-        raise WrongValueError((*path, tag.field), f"expected {tag.value!r}")
+        raise WrongValueError((*path, tag.field), f"expected {tag.value!r}", is_of_key=True)
 
 
 # --- types
@@ -653,10 +694,6 @@ def _by_wire_names(own: Any, plain: dict[Any, Any]) -> dict[Any, Any]:
     return {key if key in renamed.values() else renamed.get(key, key): item for key, item in plain.items()}
 
 
-def _item_types(kind: Any, count: int) -> tuple[Any, ...]:
-    return tuple(types_of(kind).values()) if is_row(class_of(kind)) else item_types(kind, count)
-
-
 def _was_checked(annotation: Any) -> bool:
     """Return whether zactor 0.4.0 has checked the keys or the unit of a type itself, and gone on to its parts."""
     kind = bare(annotation)
@@ -678,18 +715,15 @@ def _was_entered(annotation: Any) -> bool:
 @cached_by_type
 def _has_union_with_words(annotation: Any) -> bool:
     """Return whether a type has a union at any depth, of which one type takes a word such as `5s` or `inf`."""
-    try:
-        unions = [kind for kind in types_in(annotation) if len(arms_of(kind)) > 1]
-    except (NameError, TypeError):  # a class whose annotations cannot be evaluated, and which no input has needed
-        return False
-    choices = ([arm for arm in arms_of(kind) if arm is not type(None)] for kind in unions)
+    unions = (each for each in describe_type(annotation).walk() if each.sort == "union")
+    choices = ([arm.annotation for arm in union.parts if arm.own is not type(None)] for union in unions)
     return any(len(arms) > 1 and any(_traits_of(arm).has_words for arm in arms) for arms in choices)
 
 
 @cached_by_type
 def _has_quantity(annotation: Any) -> bool:
     """Return whether a type has a size or a duration at any depth."""
-    return any(each in (ByteSize, Duration) for each in types_in(annotation, kept=(ByteSize, Duration)))
+    return any(unit_in(each.annotation) for each in describe_type(annotation).walk())
 
 
 def _is_standard(annotation: Any) -> bool:
@@ -739,7 +773,7 @@ def _traits_of(annotation: Any) -> _Traits:
     elif unit is None and is_collection(own):
         convert = Converter._collection
     is_standard = _is_standard(annotation)
-    parts = types_in(annotation) if is_standard else [kind]
+    parts = [each.kind for each in describe_type(annotation).walk()] if is_standard else [kind]
     # A standard type reaches `_from_words` only by this list, so a type with a new word belongs here.
     has_words = unit is not None or any(each in (float, Decimal, datetime.timedelta) for each in parts)
     return _Traits(own, unit, is_standard, has_words, _was_checked(annotation), convert)

@@ -1,42 +1,22 @@
-"""Lists the fields of structs, dataclasses and typed dicts in one form, under the names that callers write."""
+"""Tells how callers write a type: as a map or a collection, with which tag, and within which limits."""
 
 from __future__ import annotations
 
-import dataclasses
 import enum
-import functools
 import typing
 from collections.abc import Collection
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
 from zactor.values.shapes import (
     WRAPPERS,
     arms_of,
-    class_of,
     is_read_only,
-    is_required_key,
     is_struct,
     is_typed_dict,
     resolved,
-    types_of,
 )
-
-
-class CallerField(NamedTuple):
-    """A field of a class, as its input from outside has it.
-
-    The caller writes `name`, which differs from `attribute` in a struct with `rename`. A field without a default has
-    `msgspec.NODEFAULT`.
-    """
-
-    name: str
-    attribute: str
-    type: Any
-    is_required: bool
-    default: Any = msgspec.NODEFAULT
-    factory: Any = None
 
 
 def has_named_fields(own: Any) -> bool:
@@ -49,39 +29,6 @@ def is_collection(own: Any) -> bool:
     if not isinstance(own, type) or own.__module__ in ("numpy", "torch"):
         return False
     return issubclass(own, Collection) and not issubclass(own, str | bytes | bytearray | enum.Enum)
-
-
-@functools.lru_cache(maxsize=4096)
-def fields_in(kind: Any, *, has_all: bool = False) -> tuple[CallerField, ...]:
-    """Return the fields that a caller gives to make an object of a class, or of a generic class such as `Page[int]`.
-
-    With `has_all`, a dataclass also has the fields that its `__init__` does not take. They are never required.
-    """
-    own = class_of(kind)
-    types = types_of(kind)
-    if is_typed_dict(own):
-        return tuple(
-            CallerField(name, name, unmarked(each), is_required_key(own, name, each)) for name, each in types.items()
-        )
-    fields: Any
-    missing: object
-    if dataclasses.is_dataclass(own):
-        fields = [each for each in dataclasses.fields(own) if each.init or has_all]
-        missing = dataclasses.MISSING
-    else:
-        fields = msgspec.structs.fields(own)
-        missing = msgspec.NODEFAULT
-    return tuple(
-        CallerField(
-            name=getattr(each, "encode_name", each.name),
-            attribute=each.name,
-            type=types[each.name],
-            is_required=each.default is missing and each.default_factory is missing and getattr(each, "init", True),
-            default=msgspec.NODEFAULT if each.default is missing else each.default,
-            factory=None if each.default_factory is missing else each.default_factory,
-        )
-        for each in fields
-    )
 
 
 def unmarked(annotation: Any) -> Any:

@@ -147,9 +147,8 @@ def _is_usual_model(kind: Any) -> Callable[[Any], bool]:
     options = (type(each) for field in fields.values() for each in field.metadata)
     has_only_checks = all(each.__module__ == "annotated_types" or each.__name__ in _CHECKS for each in options)
     hides_fields = any(field.exclude or getattr(field, "exclude_if", None) for field in fields.values())
-    has_usual_dump = all(getattr(kind, name).__module__.startswith("pydantic") for name in _WAYS_TO_DUMP)
     has_usual_keys = usual_fields(kind) is not None and not kind.model_config.get("serialize_by_alias")
-    if hides_fields or not (has_usual_keys and has_only_checks and has_usual_dump):
+    if hides_fields or chooses_own_keys(kind) or not (has_usual_keys and has_only_checks):
         return lambda _value: False
     tests = {name: _is_usual_later(field.annotation) for name, field in fields.items()}
 
@@ -165,7 +164,7 @@ def _is_usual_model(kind: Any) -> Callable[[Any], bool]:
 def usual_fields(kind: Any) -> dict[str, Any] | None:
     """Return the types of a model's fields; None if the model has private, extra or root values, or its own dump."""
     has_more = kind.__private_attributes__ or kind.__pydantic_root_model__ or allows_extra(kind)
-    return None if has_more or _has_own_dump(kind) else types_of(kind)
+    return None if has_more or has_own_dump(kind) else types_of(kind)
 
 
 def from_dump(kind: Any, plain: Any) -> Any:
@@ -192,7 +191,7 @@ def from_stored_dump(kind: Any, plain: Any) -> Any:
             raise problem from None
         return model
     with contextlib.suppress(ValueError, TypeError):
-        if not _has_own_dump(kind) and (again := dump_of(model)) != plain:
+        if not has_own_dump(kind) and (again := dump_of(model)) != plain:
             fields, _ = _fields(kind, plain, is_trial=False)
             changed = [name for name in fields if not isinstance(again, dict) or again.get(name) != plain.get(name)]
             vars(model).update({name: fields[name] for name in changed or fields})
@@ -208,7 +207,7 @@ def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
     known = usual_fields(kind)
     if known is not None and plain.__class__ is dict and plain.keys() == known.keys():
         return model_of(kind, {name: _value(type_, plain[name], is_trial) for name, type_ in known.items()})
-    if _has_own_dump(kind) or kind.__private_attributes__:
+    if has_own_dump(kind) or kind.__private_attributes__:
         if is_trial and _has_validators(kind):
             raise ValueError(
                 "cannot send this pydantic model in the form that pydantic serializes: the receiver would run the "
@@ -248,6 +247,12 @@ def _fields(kind: Any, plain: Any, *, is_trial: bool) -> tuple[dict[str, Any], d
                 break
     known = {*former.values(), *_computed_keys(kind)}
     return fields, {key: item for key, item in left.items() if key not in known}
+
+
+def chooses_own_keys(kind: Any) -> bool:
+    """Return whether a model's own code makes its whole dump, which may then have any form."""
+    has_usual_dump = all(getattr(kind, name).__module__.startswith("pydantic") for name in _WAYS_TO_DUMP)
+    return bool(kind.__pydantic_decorators__.model_serializers) or not has_usual_dump
 
 
 def keys_beside_fields(kind: Any) -> list[str]:
@@ -319,7 +324,7 @@ def field_adapter(kind: Any, name: str) -> Any:
 
 
 @functools.lru_cache(maxsize=4096)
-def _has_own_dump(kind: Any) -> bool:
+def has_own_dump(kind: Any) -> bool:
     """Return whether a model has serializers or options that change its dump, so that only pydantic can read it."""
     decorators = kind.__pydantic_decorators__
     if decorators.field_serializers or decorators.model_serializers or any(map(kind.model_config.get, _JSON_OPTIONS)):

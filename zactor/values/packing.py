@@ -31,7 +31,14 @@ from msgspec.msgpack import Ext
 from zactor.units import Duration, Nanoseconds
 from zactor.values import arrays, models, stored
 from zactor.values.array_pieces import ArrayPiece
-from zactor.values.classes import attributes_in, has_shape, is_shipped, may_change_when_made, without_imports
+from zactor.values.classes import (
+    GivenFields,
+    attributes_in,
+    has_shape,
+    is_shipped,
+    may_change_when_made,
+    without_imports,
+)
 from zactor.values.comparing import COLLECTIONS, fits, same
 from zactor.values.nested_arrays import current_piece
 from zactor.values.origins import module_for_receiver
@@ -113,6 +120,7 @@ class _PackBuilder:
         self._reader = reader_of(kind)
         self._checks_classes = not is_shipped(kind)  # zactor's own messages have no subclasses in their fields
         self._kept = (Duration,) if self._checks_classes else ()
+        self._is_message = hasattr(kind, "wire")
         self._made: list[tuple[Any, Pack | None]] = []  # no dict, since a type may have no hash
 
     def top(self, is_exact: bool) -> Pack | None:
@@ -219,6 +227,9 @@ class _PackBuilder:
         return value.isoformat() if kind is datetime.datetime else value  # msgpack has no offsets
 
     def _model(self, kind: Any, value: Any) -> Any:
+        if self._is_message and value.__class__ is kind and value.__pydantic_fields_set__.__class__ is GivenFields:
+            with contextlib.suppress(Unkeepable):
+                return self._exact(kind, value)
         if value.__class__ is kind and (found := models.exact_dump(value)) is not None:
             (dump,) = found
             return dump
@@ -293,7 +304,10 @@ class _PackBuilder:
         for name, type_ in types_of(kind).items():
             is_variable = isinstance(hints.get(name), typing.TypeVar)
             is_open = is_variable and not any(has_shape(class_of(each)) for each in types_in(type_))
-            if (pack := self._of(Any if is_open else type_)) is not None:
+            pack = self._of(Any if is_open else type_)
+            if _may_be_unset_in_array(kind, type_):
+                pack = functools.partial(_unless_unset, pack or unchanged)
+            if pack is not None:
                 found.append((name, pack))
         return found
 
@@ -370,6 +384,15 @@ def _changes(kind: type, fields: list[tuple[str, Pack]], get: Any) -> dict[str, 
         except Unkeepable as problem:
             raise Unkeepable(f"{kind.__name__}.{name}: {problem}") from None
     return changes
+
+
+def _may_be_unset_in_array(kind: Any, field_type: Any) -> bool:
+    return is_array_like(class_of(kind)) and msgspec.UnsetType in arms_of(resolved(field_type))
+
+
+def _unless_unset(pack: Pack, value: Any) -> Any:
+    """Prepare a field of an array. msgspec leaves an `UNSET` out of a map, and refuses it in an array."""
+    return Ext(DECLARED, stored.dumps(value)) if value is msgspec.UNSET else pack(value)
 
 
 def _is_map(kind: Any) -> bool:
@@ -451,7 +474,9 @@ def _condition(annotation: Any, value: str, names: dict[str, Any], is_plain: Cal
     if is_open or not all(name.isidentifier() and not keyword.iskeyword(name) for name in fields):
         raise NotImplementedError
     has_only_fields = f"len({value}.__dict__) == {len(fields)}" if own.__dictoffset__ else "True"
-    return has(own, has_only_fields, *(part(type_, f"{value}.{name}") for name, type_ in fields.items()))
+    names["UNSET"] = msgspec.UNSET
+    are_set = [f"{value}.{name} is not UNSET" for name, type_ in fields.items() if _may_be_unset_in_array(kind, type_)]
+    return has(own, has_only_fields, *are_set, *(part(type_, f"{value}.{name}") for name, type_ in fields.items()))
 
 
 # --- for processes of zactor 0.1.0

@@ -72,6 +72,8 @@ def value_of(kind: Any, plain: Any, inner: Callable[[Any, Any], Any] | None = No
         return simple_of(kind, plain)
     if isinstance(own, type) and isinstance(plain, own):
         return plain
+    if plain is msgspec.UNSET:  # the decoder in C would refuse it as the result; these words send `read` to `by_parts`
+        raise ValueError(f"Expected `{getattr(own, '__name__', own)}`, got `ext`")
     if is_model(own):
         return _as_model(own, plain) if is_model(plain.__class__) else models.from_dump(own, plain)
     if arrays.is_array_type(own):

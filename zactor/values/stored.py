@@ -85,6 +85,7 @@ class StoredObject(NamedTuple):
 
     - `attributes`: the attributes beside the fields.
     - `set`: the fields of a model that were set explicitly.
+    - `given`: True if `set` is a `GivenFields`.
     - `arguments`: the type arguments of a generic model.
     - `member`: True for a member of an enum.
     - `shown`, `texts`, `bare` and `public`: how to show the object without its class. See `_shown` and
@@ -264,7 +265,9 @@ class ValueWriter:
             if not kind.model_fields.keys().isdisjoint(value.__pydantic_extra__ or ()):
                 raise Unkeepable(f"{kind.__name__} has an extra value with the name of a field: remove it")
             more = self._attributes(value)
-            if value.__pydantic_fields_set__ != fields.keys() - kind.__private_attributes__.keys():
+            if value.__pydantic_fields_set__.__class__ is classes.GivenFields:
+                more["given"] = True
+            if "given" in more or value.__pydantic_fields_set__ != fields.keys() - kind.__private_attributes__.keys():
                 more["set"] = self._packed(sorted(value.__pydantic_fields_set__))
             if generic["origin"] is not None:
                 more["arguments"] = self._packed([self._type(each) for each in generic["args"]])
@@ -647,9 +650,9 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
         return classes.with_attributes(object.__new__(kind), fields)
     if issubclass(kind, enum.Enum):
         return kind(fields["value"])
-    has_only_fields = stored.more is not None and more.keys() <= {"set", "shown", "texts"}
+    has_only_fields = stored.more is not None and more.keys() <= {"set", "given", "shown", "texts"}
     if has_only_fields and not new_names and _has_usual_fields(kind, fields):
-        return classes.model_of(kind, fields, more.get("set"))
+        return classes.model_of(kind, fields, classes.GivenFields(more["set"]) if "given" in more else more.get("set"))
     attributes = more.get("attributes", {})
     names = field_names(kind)
     if names is None:
@@ -673,7 +676,7 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
         else:
             fields[name] = item.plain
     is_set = [(new_names or {}).get(name, name) for name in more["set"]] if "set" in more else None
-    value = classes.made(kind, fields, is_set)
+    value = classes.made(kind, fields, classes.GivenFields(is_set or ()) if "given" in more else is_set)
     return classes.with_attributes(value, {name: item for name, item in attributes.items() if name not in names})
 
 

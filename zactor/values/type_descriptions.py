@@ -145,6 +145,22 @@ class TypeDescription:
         """The constraints of msgspec in the annotation, also behind aliases and `NewType`."""
         return limits_of(self.annotation)
 
+    def item_types(self, count: int) -> tuple[TypeDescription, ...]:
+        """Return the type of each item of a collection with `count` items. A tuple has its own length."""
+        if self.sort == "many":
+            return self.parts * count
+        if self.sort == "named tuple":
+            return tuple(field.type for field in self.fields)
+        return self.parts if self.sort == "tuple" else ()
+
+    def input_fields(self, *, has_all: bool = False) -> list[FieldDescription]:
+        """Return the fields that a caller gives. With `has_all`, also those that the `__init__` of a dataclass lacks.
+
+        Raises NameError for a type that is not defined, since no input can be checked against it.
+        """
+        types_of(self.kind)
+        return [field for field in self.fields if field.is_in_init or has_all]
+
     def walk(self, enters: Callable[[TypeDescription], bool] = bool) -> Iterator[TypeDescription]:
         """Yield this type, and its parts and the types of its fields at any depth.
 

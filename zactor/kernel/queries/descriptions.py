@@ -18,6 +18,7 @@ from zactor.message import Message, Opaque, is_stream, item_type
 from zactor.values import words
 from zactor.values.codec import encoded, packed
 from zactor.values.exact import exact_json
+from zactor.values.given_fields import keep_given_fields
 from zactor.values.rules import has_rules_within
 from zactor.values.secret import BLANK, Secret, holds_secret, is_secret
 from zactor.values.shapes import arms_of, bare
@@ -190,9 +191,11 @@ def built(
         except UnicodeEncodeError:
             raise UserError(f"{message.__name__}.{name}: the text must be valid UTF-8") from None
     try:
-        return message(**values)
+        made = message(**values)
     except (ValueError, TypeError) as refusal:
         raise UserError(f"{message.__name__} refuses these values: {refusal}") from None
+    keep_given_fields(made)
+    return made
 
 
 def shown(answer: object, *, is_exact: bool = False) -> ShownAnswer:

@@ -1,0 +1,277 @@
+"""Without processes: no field of a request is lost or made up, and no undeclared field of an answer is shown."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
+
+import msgspec
+import pydantic
+import pytest
+from msgspec import UNSET, UnsetType
+from pydantic import BaseModel, Field
+
+from nodes.gateway.catalog import MessageRoute
+from nodes.gateway.service import plain_here
+from zactor import Message
+from zactor.contracts.describe import _contract
+from zactor.contracts.inputs import WrongField, accepted
+from zactor.contracts.outputs import rendered
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.queries.descriptions import FieldArgument, built
+from zactor.message import Opaque
+from zactor.recording.values import extension, freeze, thaw
+from zactor.servers import sidecar
+from zactor.values import stored
+from zactor.values.codec import decode_any, decoder, encoded, packed, read
+from zactor.values.converting import Converter
+from zactor.values.copying import copied
+
+T = TypeVar("T")
+
+
+def sent(message):
+    kind = type(message)
+    return read(decoder(kind), kind, encoded(packed(message, kind)))
+
+
+def posted(kind, body):
+    return accepted(kind, json.dumps(body).encode(), "json")
+
+
+# --- unions
+class Refund(BaseModel):
+    order: int
+
+
+class PartRefund(BaseModel):
+    order: int
+    amount: Decimal = Field(gt=0, alias="cents")
+
+
+class Batch(BaseModel):
+    refunds: list[Refund]
+
+
+class PartBatch(BaseModel):
+    refunds: list[PartRefund]
+
+
+class Voucher(BaseModel):
+    kind: Literal["voucher"]
+    order: int
+
+
+@dataclass
+class Receipt:
+    order: int
+
+
+@pydantic.dataclasses.dataclass
+class Return:
+    order: int
+
+
+class Legacy(BaseModel):
+    order: int
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def renamed(cls, given):
+        return {"order": given["number"]}
+
+
+PART = {"order": 7, "cents": 100}
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+@pytest.mark.parametrize(
+    ("union", "plain", "chosen"),
+    [
+        (Refund | PartRefund, PART, PartRefund),
+        (Refund | PartRefund, PART | {"note": "x"}, PartRefund),
+        (Refund | PartRefund, {"order": 7, "cents": None}, Refund),
+        (Refund | Receipt, {"order": 7}, Refund),
+        (Refund | Receipt, PART, Refund),
+        (Refund | Voucher, {"order": 7, "kind": "cash"}, Refund),
+        (Refund | Legacy, PART, Refund),
+        (Legacy | dict, {"number": 7}, Legacy),
+        (Return | PartRefund, PART, PartRefund),
+        (Batch | PartBatch, {"refunds": [PART]}, PartBatch),
+        (Annotated[Refund | Receipt, "note"] | PartRefund, PART, PartRefund),
+    ],
+)
+def test_a_union_takes_the_first_model_that_ignores_the_fewest_keys(union, plain, chosen, is_written):
+    assert type(Converter(is_written=is_written).value(union, plain)) is chosen
+
+
+def test_a_wrong_amount_does_not_make_a_whole_refund():
+    wrong = {"order": 7, "cents": -1}
+    with pytest.raises(WrongField, match="greater than 0") as refused:
+        posted(Refund | PartRefund, wrong)
+    assert refused.value.path == ("cents",)
+
+    warnings = []
+    assert Converter(tolerated=warnings).value(Refund | PartRefund, wrong) == Refund(order=7)
+    assert [each.path for each in warnings] == [("cents",)]
+
+
+# --- fields that a caller has left out
+class Address(BaseModel):
+    city: str | None = None
+    street: str | None = None
+
+
+class Change(BaseModel):
+    addresses: list[Address]
+
+
+class Update(Message[Change]):
+    change: Change | None
+
+
+class Patch(Message[None]):
+    name: str | UnsetType = UNSET
+    address: Address | UnsetType | None = UNSET
+    count: int = 0
+
+
+class Rename(Message[None]):
+    name: str | UnsetType = UNSET
+
+
+WAYS = {
+    "passed on": lambda message: sent(Update(change=message.change)),
+    "copied": copied,
+    "copied by pydantic": lambda message: Update(change=message.change.model_copy(deep=True)),
+    "stored": lambda message: stored.loads(stored.dumps(message)),
+    "recorded": lambda message: thaw(msgspec.msgpack.decode(encoded(freeze(message)), ext_hook=extension)),
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_exclude_unset_knows_what_the_caller_left_out(way):
+    body = {"change": {"addresses": [{"city": None}]}}
+
+    for message in (posted(Update, body), built(Update, [FieldArgument("", json.dumps(body).encode())])):
+        arrived = sent(WAYS[way](sent(message))).change
+
+        assert arrived.model_dump(exclude_unset=True) == body["change"]
+        assert decode_any(encoded(packed(arrived, Change))) == arrived.model_dump(), "an answer keeps its quick form"
+
+
+@pytest.mark.parametrize("message", [Rename(), Patch(count=1), Patch(name="a"), Patch(address=Address(city="b"))])
+def test_a_field_of_a_message_may_stay_unset(message):
+    assert sent(posted(type(message), rendered(message))) == message
+
+
+# --- answers
+@dataclass
+class User:
+    name: str
+
+
+@dataclass
+class StoredUser(User):
+    note: str
+
+
+class Row(TypedDict):
+    name: str
+
+
+class Profile(BaseModel):
+    name: str
+
+
+class Open(BaseModel, extra="allow"):
+    name: str
+
+
+@dataclass
+class Page(Generic[T]):
+    items: list[T]
+    following: Page[T] | None = None
+
+
+@dataclass
+class Derived:
+    name: str
+    note: str = field(init=False)
+
+
+class Computed(Profile):
+    @pydantic.computed_field
+    def note(self) -> str:
+        return "private"
+
+
+ROW = {"name": "Ada", "note": "private"}
+
+WRAPPERS = [
+    (lambda kind: kind, lambda value: value),
+    (lambda kind: list[NewType("Item", kind) | None], lambda value: [None, value, value]),
+    (lambda kind: dict[str, tuple[int, kind]], lambda value: {"a": [1, value]}),
+    (lambda kind: Page[kind], lambda value: {"items": [], "following": {"items": [value]}}),
+]
+
+
+@pytest.fixture
+def events(monkeypatch):
+    found = []
+    monkeypatch.setattr(sidecar, "log", lambda level, event, fields: found.append(fields))
+    return found
+
+
+def route_of(kind):
+    return MessageRoute("users", "users", _contract(kind, layout_of(kind), False), None, is_published=False)
+
+
+@pytest.mark.parametrize(("wrap_type", "wrap"), WRAPPERS)
+@pytest.mark.parametrize(
+    ("kind", "has_note"),
+    [(each, False) for each in (User, Row, Profile, pydantic.RootModel[Profile])]
+    + [(each, True) for each in (Open, Derived, Computed, User | StoredUser, User | dict[str, str], Any)],
+)
+def test_a_dict_in_place_of_a_class_shows_only_the_declared_fields(kind, has_note, wrap_type, wrap, events):
+    class Get(Message[wrap_type(kind)]):
+        pass
+
+    route = route_of(Get)
+    output = Opaque(name="", body=msgspec.Raw(encoded(wrap(ROW))))
+
+    for _ in range(2):
+        assert plain_here(route, output) == wrap(ROW if has_note else {"name": "Ada"})
+    assert [each["fields"] for each in events] == ([] if has_note else [["note"]])
+    assert "private" not in repr(events)
+
+
+@pytest.mark.parametrize(("value", "kind"), [(ROW, Row), (StoredUser(**ROW), User)])
+def test_the_nodes_process_omits_and_names_them_too(value, kind):
+    with pytest.warns(UserWarning, match=f"{kind.__name__} lacks: note$"):
+        assert rendered([value], list[kind]) == [{"name": "Ada"}]
+
+
+# --- strings for bytes
+@dataclass
+class Part:
+    content: bytes | None
+
+
+class Keep(Message[None]):
+    name: str
+    content: bytes
+    parts: dict[str, list[Part]]
+
+
+def test_a_string_for_bytes_is_logged_once_for_each_field(events):
+    declared = route_of(Keep).declared
+    assert declared.takes_bytes
+
+    declared.warn_of_base64({"name": "a", "content": b"a", "parts": {"a": [{"content": b"a"}]}})
+    assert events == []
+    for key in "ab":
+        declared.warn_of_base64({"name": "a", "content": "YQ==", "parts": {key: [{"content": "YQ=="}]}})
+    assert [each["field"] for each in events] == ["Keep.content", "Part.content"]

@@ -1,0 +1,86 @@
+"""Tells which fields of a pydantic model a caller from outside has given, and which keys the model has ignored.
+
+A model's dump has all fields, so its receiver takes them all for set, and `exclude_unset` omits nothing. The stored
+form knows the difference, but is slower, and recordings compare the bytes of each message. So only the models of a
+caller who has left out a field travel in the stored form. Their set of fields is a `GivenFields`.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from zactor.values.classes import GivenFields, allows_extra
+from zactor.values.secret import parts_in
+from zactor.values.shapes import cached_by_type, is_model
+from zactor.values.type_descriptions import describe_type
+
+MODELS_MAX = 10_000
+"""The most models of one message that keep their set fields. The stored form of more might not fit into a message."""
+
+KeyPath = tuple[str | int, ...]
+
+
+def keep_given_fields(message: Any) -> None:
+    """Let the models in a caller's message tell each later receiver which of their fields are set."""
+    if not _has_model_with_defaults(message.__class__):
+        return
+    models = [each for each in parts_in(message) if is_model(each.__class__)]
+    if len(models) <= MODELS_MAX and any(type(each).model_fields.keys() - each.model_fields_set for each in models):
+        for each in models:  # also those that only contain such a model
+            object.__setattr__(each, "__pydantic_fields_set__", GivenFields(each.model_fields_set))
+
+
+@cached_by_type
+def _has_model_with_defaults(kind: Any) -> bool:
+    models = (each for each in describe_type(kind).walk() if each.sort == "model")
+    return any(not field.is_required for model in models for field in model.fields)
+
+
+def ignored_keys(value: Any, plain: Any, path: KeyPath) -> Iterator[KeyPath]:
+    """Yield the path of each key in the input `plain` that is in no field of the converted `value`."""
+    if getattr(value.__class__, "__pydantic_root_model__", False):
+        value = value.root
+    if isinstance(plain, list) and isinstance(value, list | tuple | deque):
+        for index, (item, given) in enumerate(zip(value, plain, strict=False)):
+            yield from ignored_keys(item, given, (*path, index))
+    elif isinstance(plain, dict) and (taken := _parts_by_key(value, plain)) is not None:
+        for key, given in plain.items():
+            if key in taken:
+                yield from ignored_keys(taken[key], given, (*path, key))
+            else:
+                yield (*path, key)
+
+
+def _parts_by_key(value: Any, plain: dict[Any, Any]) -> Mapping[Any, Any] | None:
+    """Return the parts of a value by the keys of its input; None if they cannot be matched."""
+    if isinstance(value, Mapping):  # the keys may have been converted, as from "5" to 5
+        has_new_keys = len(value) == len(plain) and value.keys() != plain.keys()
+        return dict(zip(plain, value.values(), strict=True)) if has_new_keys else value
+    kind = value.__class__
+    described = describe_type(kind)
+    if described.sort not in ("model", "dataclass", "struct"):
+        return None
+    parts: dict[Any, Any] = {described.tag.field: None} if described.tag else {}
+    for field in described.fields:
+        info = getattr(kind, "__pydantic_fields__", {}).get(field.attribute)
+        if described.sort != "model" or field.attribute in value.model_fields_set:
+            parts |= dict.fromkeys((field.name, field.attribute), getattr(value, field.attribute, None))
+            parts |= _by_aliases(getattr(info, "validation_alias", None), parts[field.name])
+    if described.sort == "model" and (allows_extra(kind) or _may_have_renamed_keys(value, plain)):
+        return dict.fromkeys(plain) | parts
+    return parts
+
+
+def _by_aliases(alias: Any, part: Any) -> dict[Any, Any]:
+    """Return a field's value under each of its aliases. An `AliasPath` takes its first key as a whole."""
+    choices = getattr(alias, "choices", [alias] if alias else [])
+    paths = {each.path[0]: None for each in choices if not isinstance(each, str)}
+    return paths | {each: part for each in choices if isinstance(each, str)}
+
+
+def _may_have_renamed_keys(model: Any, plain: dict[Any, Any]) -> bool:
+    """Return whether a validator has seen the raw input, and the model has a set field for each key."""
+    validators = model.__pydantic_decorators__.model_validators.values()
+    return len(model.model_fields_set) >= len(plain) and any(each.info.mode != "after" for each in validators)
