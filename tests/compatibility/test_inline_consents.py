@@ -31,12 +31,12 @@ TOPOLOGY = "name: shop\nnodes:\n  tills: {kind: ./shop.py:Till, shards: 1}\n"
 FIELD = ("    amount: int\n", "    amount: int\n    currency: str = 'EUR'\n")
 PROGRAM = """
 import zactor
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 from shop import Till
 
 with zactor.launch("topology.yaml", inline=%s) as client:
     print(client.ask("tills:1", Till.pay(), 30))
-print(dropped_fields.accepted)
+print(droppable_fields.accepted)
 """
 
 

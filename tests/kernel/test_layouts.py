@@ -120,6 +120,8 @@ MONEY, COINS = Money("CHF", 3), Coins(3, "CHF")
         (Money, Coins | None, Money("CHF", 3), Coins(3, "CHF")),
         (Money | None, Annotated[Coins, "a note"], MONEY, COINS),
         (Money, Money | None, MONEY, MONEY),
+        (Money | Place, Coins | None, MONEY, COINS),
+        (Money, Coins | Place, MONEY, COINS),
         (Money, Any, MONEY, ["CHF", 3]),
         (Money | int, int | None, 1, 1),
         (int | None, Money | int, 1, 1),
@@ -152,11 +154,10 @@ def test_values_within_values_are_mapped_too(before: Any, after: Any, value: Any
 @pytest.mark.parametrize(
     ("before", "after", "text"),
     [
-        (Money | Place, Coins | None, "cannot tell which of the union's types was sent"),
-        (Money, Coins | Place, "cannot tell which of the union's types was sent"),
         (Money, Place, "Money was written as an array"),
         (version(a=int), version(a=(int, 0), b=int), "was sent without the field b"),
-        (Address, msgspec.defstruct("Tagged", [("floor", int)], tag=True), "Address has a tag"),
+        (Place, msgspec.defstruct("Tagged", [("floor", int)], tag=True), "Place has a tag"),
+        (version(a=bytes), version(a=Bulk), "Count.a is Bulk on only one side"),
     ],
 )
 def test_a_change_that_names_cannot_resolve_is_refused(before: Any, after: Any, text: str) -> None:

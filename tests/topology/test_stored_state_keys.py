@@ -11,7 +11,7 @@ from zactor.errors import UserError
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance, kinds_in
 from zactor.topology.read import read
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 
 HELLO = "name: t\nnodes: {a: {kind: hello.greeter}, b: {kind: hello.greeter}}\n"
 
@@ -40,12 +40,12 @@ def test_only_keyed_nodes_list_their_purges_and_only_on_request(folder: Path, li
 
 
 def test_a_process_drops_only_the_fields_that_its_own_instances_have_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dropped_fields, "accepted", set())
+    monkeypatch.setattr(droppable_fields, "accepted", set())
     [process] = read(HELLO, Path("t.yaml"), inline=True).processes
     first, second = (replace(each, dropped_fields=(f"Paid.{each.name}",)) for each in process.instances)
 
     kinds_in([replace(process, instances=(first, second))], ["a"])
-    assert dropped_fields.accepted == {"Paid.a"}
+    assert droppable_fields.accepted == {"Paid.a"}
 
     add_instance(Virtual().add("p").life, second)
-    assert dropped_fields.accepted == {"Paid.a", "Paid.b"}
+    assert droppable_fields.accepted == {"Paid.a", "Paid.b"}

@@ -114,7 +114,7 @@ async def reached(_process: str) -> str:
 def test_new_fields_must_fit_the_processes_that_go_on_and_those_that_wait_for_their_turn(
     monkeypatch: pytest.MonkeyPatch, old: Any, new: Any, names: list[str], misfits: int, in_turns: int
 ) -> None:
-    async def layouts(_process: str) -> dict[str, bytes]:
+    async def layouts(_process: str, **_options: bool) -> dict[str, bytes]:
         return {"Order": layout_of(old).text}
 
     @contextlib.asynccontextmanager
@@ -151,7 +151,7 @@ def test_a_misfit_parks_messages_only_if_a_durable_node_sends_them_to_the_reader
     interfaces = {"a": KindInterface((), {"to": (wire,)}), "b": KindInterface((wire,)), "c": KindInterface((wire,))}
     other = "b" if restarted == "a" else "a"
 
-    async def layouts(process: str) -> dict[str, bytes]:
+    async def layouts(process: str, **_options: bool) -> dict[str, bytes]:
         return {"Order": fields[other].text} if process == other else {}
 
     imported = code_check.NewCode({restarted: interfaces[restarted]}, {"Order": (restarted, fields[restarted])})
@@ -163,3 +163,25 @@ def test_a_misfit_parks_messages_only_if_a_durable_node_sends_them_to_the_reader
     verdict = compare_layouts(NO_HOME, topology, [restarted], CodeSurvey(reports, {}, set()), imported)
 
     assert (len(verdict.misfits), len(verdict.parking)) == (1, is_parked)
+
+
+@pytest.mark.parametrize(
+    ("name", "restarted", "count"),
+    [("Put", "a", 1), ("Put", "b", 0), ("Put", "ab", 1), ("Put answer", "a", 0), ("Put answer", "b", 1)],
+)
+def test_a_wider_type_gives_a_warning_only_where_new_code_writes_it(monkeypatch, name, restarted, count) -> None:
+    interfaces = {"a": KindInterface((), {"to": ("Put",)}), "b": KindInterface(("Put",))}
+
+    async def layouts(_process: str, **_options: bool) -> dict[str, bytes]:
+        return {name: layout_of(int).text}
+
+    new = code_check.NewCode(
+        {each: interfaces[each] for each in restarted}, {name: (restarted[0], layout_of(int | str))}
+    )
+    client = contextlib.nullcontext(SimpleNamespace(layouts=layouts, reach_process=reached))
+    monkeypatch.setattr(code_check, "TopologyClient", lambda _home: client)
+    reports = {node: {"interfaces": {"hello.greeter": msgspec.to_builtins(each)}} for node, each in interfaces.items()}
+
+    verdict = compare_layouts(NO_HOME, PAIR, list(restarted), CodeSurvey(reports, {}, set()), new)
+
+    assert (len(verdict.warnings), verdict.misfits, verdict.in_turns) == (count, [], [])

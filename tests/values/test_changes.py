@@ -212,7 +212,9 @@ def test_flags_keep_their_names_and_a_field_may_take_the_place_of_another() -> N
     assert shop.ask("self.rows[1].may == F.READ | F.RUN, self.rows[1].note") == (True, "new")
 
 
-def test_a_timer_of_the_version_before_keeps_the_meaning_of_its_enum() -> None:
+def test_a_timer_of_the_version_before_keeps_the_meaning_of_its_enum(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zactor.kernel.formats.layouts.TABLE_BYTES_MAX", 0)  # that version wrote no type tables
+
     def source(members: str) -> str:
         return f"S = enum.Enum('S', {members!r})\nclass Tick(Message[None]):\n    status: S\n"
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.values.samples import module
-from zactor.values import dropped_fields, stored
+from zactor.values import droppable_fields, stored
 from zactor.values.changes import Migration, are_current, shapes_of
 from zactor.values.codec import encoded, packed
 from zactor.values.sent_changes import classes_in_type, read_changed
@@ -111,9 +111,9 @@ def test_a_value_that_needs_its_old_shape_is_written_again(change: str) -> None:
 
 @pytest.mark.parametrize(("named", "passes"), [("Row.b Row.c", True), ("Row.b", False), ("Row.b Other.c", False)])
 def test_only_the_fields_that_an_operator_has_named_are_dropped(monkeypatch, named: str, passes: bool) -> None:
-    monkeypatch.setattr(dropped_fields, "accepted", set(named.split()))
+    monkeypatch.setattr(droppable_fields, "accepted", set(named.split()))
     change = ("stored", ROW + "a: int; b: int; c: int", "Row(1, 2, 3)", ROW + "a: int")
-    with dropped_fields.counting():
+    with droppable_fields.counting():
         migrated(*change)
 
     if passes:

@@ -31,7 +31,7 @@ from zactor.plugins.kept_code import KeptCode
 from zactor.recording.file import HEAD_ABOUT, HEAD_PROCESS, Recording
 from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Topology, file_and_class
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 
 
 def instances_of(recording: Recording) -> list[Instance]:
@@ -94,7 +94,7 @@ class Project:
         for instance in instances_of(recording):
             if node == instance.name or node.startswith(instance.name + "/"):
                 self._be_like(recording.head[HEAD_PROCESS], instance)
-                dropped_fields.accepted.update(instance.dropped_fields or ())
+                droppable_fields.accepted.update(instance.dropped_fields or ())
                 self._choose_code(recording, instance)
                 with quietly():
                     is_of_script = instance.kind.startswith(f"{MAIN}:")

@@ -689,13 +689,13 @@ class AsyncClient(AsyncRunCalls):
         """
         return self._ask_kernel(process, Taken(), timeout_s)
 
-    def layouts(self, process: str, timeout_s: TimeSpan = 5.0) -> Awaitable[dict[str, bytes]]:
+    def layouts(self, process: str, timeout_s: TimeSpan = 5.0, *, answers: bool = False) -> Awaitable[dict[str, bytes]]:
         """Return a dict that describes the fields of each message class that a process handles.
 
         The dict maps the serialized name of each class to an encoded list of its fields, in the format that
-        `zactor.kernel.formats.layouts` defines.
+        `zactor.kernel.formats.layouts` defines. With `answers`, it also has the type of each answer, as `NAME answer`.
         """
-        return self._ask_kernel(process, Layouts(), timeout_s)
+        return self._ask_kernel(process, Layouts(has_answers=answers), timeout_s)
 
     def _ask_kernel(self, process: str, message: Message[A], timeout_s: TimeSpan) -> Awaitable[A]:
         connection = self._fresh_connection()

@@ -105,7 +105,7 @@ class OutputComparison:
         """Compare the message of a durable actor's timer. The recording has its fields only from when it is due."""
         kept = runtime_of(cell).timer_message(mail.message)
         kind = cell.wires.get(known.wire)
-        if kept is not None and kind is not None and kept.layout == layout_of(kind.message):
+        if kept is not None and kind is not None and kept.layout and layout_of(kind.message).extends(kept.layout):
             self._compare(f"the timer {format_id(mail.id)}", known, kept.body, (), kept, kind.message)
 
     def _missing(self, number: int) -> None:

@@ -17,7 +17,7 @@ from msgspec import Raw
 from zactor.debug.alone import read_again
 from zactor.debug.outcome import Differs
 from zactor.kernel.cell import Cell, Wait
-from zactor.kernel.formats.layouts import MARK, Layout, layout_of
+from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, basic_mark, layout_of
 from zactor.kernel.formats.wire import opaque_parts
 from zactor.kernel.versions import read_answer, read_for
 from zactor.message import Load, Opaque, format_id
@@ -62,7 +62,10 @@ class InputDecoder:
             mark, text = self._layouts.get(fed.wire, ("", b""))
             mark = MARK + fed.mark if fed.mark else mark  # a letter has the mark of its sender's version
             # A shipped message that has grown by a field with a default names the marks that it had before.
-            if mark and mark not in (own.mark, *getattr(handler.message, "_former_mark", "").split()):
+            if mark and basic_mark(mark) not in (
+                basic_mark(own.mark),
+                *getattr(handler.message, "_former_mark", "").split(),
+            ):
                 recorded = f"{fed.wire} {format_id(fed.id)}, defined as {Layout(mark, text)}"
                 raise Differs(
                     "an input",
@@ -115,6 +118,8 @@ class InputDecoder:
             return Opaque(name="", body=content, blobs=blobs, load=load), None
         if mark in getattr(kind, "_former_answer_mark", "").split():
             mark = ""  # the answer has only grown by a field with a default
+        if mark and (own := answer_layout(kind)) is not None and basic_mark(mark) == basic_mark(own.mark):
+            mark = ""  # a recording has no type table for an answer
         try:
             return read_answer(kind, Raw(body), tuple(blobs), mark, None), None
         except Exception as problem:

@@ -91,7 +91,7 @@ def kind_of(message: Opaque) -> type[Message[Any]] | None:
     waiting = list(Message.__subclasses__())
     for kind in waiting:
         waiting += kind.__subclasses__()
-        if kind.wire == message.name and (message.layout is None or message.layout.mark == layout_of(kind).mark):
+        if kind.wire == message.name and (message.layout is None or layout_of(kind).extends(message.layout)):
             found = kind
     return found
 

@@ -7,6 +7,7 @@ the mark of the layout, and `Cell.wires` has a handler for each kind. Only the f
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import sys
 from collections.abc import Callable
@@ -27,14 +28,18 @@ from zactor.kernel.formats.layouts import (
     signed,
 )
 from zactor.kernel.formats.wire import Several
-from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder
+from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder, item_type
 from zactor.values.bulk import arranged as arranged
 from zactor.values.bulk import put_together, unsplit
+from zactor.values.classes import is_shipped
 from zactor.values.codec import encoded, read
 from zactor.values.reading import is_beyond_c
 
 KINDS_MAX = 10_000
 """The most kinds that an actor's class remembers, since another process could name any number of kinds."""
+
+ANSWER_SUFFIX = " answer"
+"""Follows the wire name of a message, to name the layout of its answers."""
 
 
 def find_handler(cell: Cell, kind: str, layout: Layout | None) -> Handler | None:
@@ -50,12 +55,20 @@ def find_handler(cell: Cell, kind: str, layout: Layout | None) -> Handler | None
     return found
 
 
-def layouts_of(kind: type[Actor]) -> dict[str, Layout]:
+def layouts_of(kind: type[Actor], *, has_answers: bool = False) -> dict[str, Layout]:
     """Return the layouts of all messages that an actor's class handles, sends by links or publishes, by wire name."""
     about = describe(kind)
     messages = {*about.messages.values(), *(message for link in about.links.values() for message in link.messages)}
     messages.update(*about.topics.values())
-    return {message.wire: layout_of(message) for message in messages if message is not Opaque}
+    messages.discard(Opaque)
+    found = {message.wire: layout_of(message) for message in messages}
+    for message in messages if has_answers else ():
+        with contextlib.suppress(TypeError, NameError):  # the type has no hash, or is not defined
+            if not is_shipped(message):
+                found[message.wire + ANSWER_SUFFIX] = layout_of(
+                    item_type(message) if message._is_stream else message.answer
+                )
+    return found
 
 
 def twin_of(actor: type[Actor], sent: type[Message[Any]]) -> type[Message[Any]] | None:
@@ -121,14 +134,15 @@ def _refuse(because: str, _body: object) -> object:
 
 def _decoder(kind: Any, how: Reading) -> Callable[[Any], Any]:
     decode = decoder(kind)
-    if how.map is None:
+    if how.map is None and not how.problem:
         return functools.partial(read, decode, kind)
 
     def decode_mapped(body: Any) -> Any:
-        assert how.map is not None
         try:
-            return read(decode, kind, encoded(how.map(msgspec.msgpack.decode(body))))
+            return read(decode, kind, body if how.map is None else encoded(how.map(msgspec.msgpack.decode(body))))
         except msgspec.ValidationError as problem:
+            if how.problem:
+                raise LayoutMismatch(f"{problem}. {how.problem}") from None
             if is_beyond_c(problem):  # else `read` would try the body without its mapping
                 raise LayoutMismatch(str(problem)) from None
             raise

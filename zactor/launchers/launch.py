@@ -44,7 +44,7 @@ from zactor.topology.imports import with_import_path
 from zactor.topology.model import with_code
 from zactor.topology.placement import is_inline
 from zactor.units import to_seconds
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 from zactor.values.text import harmless
 
 _log = logging.getLogger("zactor.launch")
@@ -237,7 +237,7 @@ class Launched:
         try:
             await self._run(topology, code, run, writer)
         finally:  # this program may launch other code later, as a notebook does
-            dropped_fields.accepted.difference_update(given)
+            droppable_fields.accepted.difference_update(given)
 
     async def _run(
         self, topology: model.Topology, code: PresentCode | None, run: str, writer: TerminalWriter | None

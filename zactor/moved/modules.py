@@ -30,7 +30,7 @@ STORED_NAMES = {
         "zactor.stateful.durable",
         "attempt_hooks attempts attributes client_sessions commits context continuity delivery draining"
         " durable_asks entries export idempotency idempotent_answers journal_state"
-        " journaled journals kept_shapes kept_values kinds library_errors lost_steps messages"
+        " journaled journals kept_shapes=kept_conversion kept_values kinds library_errors lost_steps messages"
         " migration opening operating ordered_sessions outbox outcomes parked published receiving session shell"
         " state_store step_jobs step_runner steps store stored_errors strikes timers",
     ),
@@ -78,6 +78,8 @@ Stored values, exceptions, shapes, recordings and the idempotency keys of steps 
 
 MOVED = {
     **STORED_NAMES,
+    "zactor.stateful.durable.kept_shapes": "zactor.stateful.durable.kept_conversion",
+    "zactor.values.dropped_fields": "zactor.values.droppable_fields",
     "zactor.cell": "zactor.kernel.cell",
     "zactor.cycles": "zactor.kernel.asking.cycles",
     "zactor.inspection": "zactor.kernel.queries.inspection",

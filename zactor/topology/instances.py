@@ -14,7 +14,7 @@ from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.settings import typed_settings
 from zactor.topology.shared_modules import check_here
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 
 DURABLE_NOW = "durable now"
 
@@ -37,7 +37,7 @@ def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None)
     imports = Imports()
     for process in processes:
         chosen = [each for each in process.instances if names is None or each.name in names]
-        dropped_fields.accepted.update(*(each.dropped_fields or () for each in chosen))
+        droppable_fields.accepted.update(*(each.dropped_fields or () for each in chosen))
         known = {each.kind: Path(each.folder) for each in chosen}
         kinds = {kind: imports.find(kind, folder, process.environment) for kind, folder in known.items()}
         found |= {each.name: kinds[each.kind] for each in chosen}
@@ -53,7 +53,7 @@ def add_instance(
     """
     check_here(instance)
     if instance.dropped_fields:
-        dropped_fields.accepted.update(instance.dropped_fields)
+        droppable_fields.accepted.update(instance.dropped_fields)
     kind = kind or registry.find(instance.kind, Path(instance.folder))
     change = change_of(kind, instance)
     if change and (is_launched or change != DURABLE_NOW):  # clients would repeat asks, or address it wrongly

@@ -11,8 +11,8 @@ import msgspec
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
 from zactor.home.folders import Home, command_name
-from zactor.kernel.formats.layouts import Layout, misfit
-from zactor.kernel.versions import layouts_of
+from zactor.kernel.formats.layouts import Layout, misfit, possible_misfits
+from zactor.kernel.versions import ANSWER_SUFFIX, layouts_of
 from zactor.plugins.apart import apart
 from zactor.topology.facts import KindInterface, interface_of
 from zactor.topology.model import Topology, node_name
@@ -31,6 +31,8 @@ class LayoutVerdict(msgspec.Struct):
     """Messages that old and new code would not understand from each other during a rolling restart."""
     parking: list[str] = []
     """Those of the `misfits` that a durable node sends to the other node, and would park."""
+    warnings: list[str] = []
+    """Other differences, in messages or answers. They may concern no value that is sent, so they refuse nothing."""
 
 
 class NewCode(msgspec.Struct):
@@ -62,7 +64,11 @@ def _new_code(topology: Topology, names: Collection[str]) -> NewCode:
     kinds = import_code(topology, names)
     check_fit(topology, kinds)
     last = {kind: name for name, kind in kinds.items()}
-    layouts = {wire: (name, layout) for kind, name in last.items() for wire, layout in layouts_of(kind).items()}
+    layouts = {
+        wire: (name, layout)
+        for kind, name in last.items()
+        for wire, layout in layouts_of(kind, has_answers=True).items()
+    }
     return NewCode({name: interface_of(kind) for name, kind in kinds.items()}, layouts)
 
 
@@ -136,8 +142,10 @@ async def _compare_layouts(
     rolling = rolling_nodes(topology, names)
     going = {each.name for each in topology.processes if set(survey.running_in(each, topology)).difference(names)}
     in_turns = {each.name for each in topology.processes if any(one.node in rolling for one in each.instances)}
-    asked = sorted((going | in_turns) & survey.reports.keys())
-    if not asked:
+    # Processes that are all replaced do not end at the same moment either.
+    asked = sorted({each.name for each in topology.processes} & survey.reports.keys())
+    running = running_interfaces(topology, survey)
+    if not asked or (len(topology.processes) == 1 and not going | in_turns):
         return verdict
     theirs: dict[str, dict[str, bytes]] = {}
     async with TopologyClient(home) as client:
@@ -145,13 +153,19 @@ async def _compare_layouts(
         for process in asked:
             # the process has ended meanwhile, and its successor reads the new source
             with contextlib.suppress(Failure):
-                theirs[process] = await client.layouts(process)
+                theirs[process] = await client.layouts(process, answers=True)
     misfits: dict[str, None] = {}
     passing: dict[str, str] = {}
+    warnings: dict[str, str] = {}
     for process, layouts in theirs.items():
         for wire in sorted(layouts.keys() & new.layouts.keys()):
             node, own = new.layouts[wire]
             other = Layout("", layouts[wire])
+            for problem in _possible_misfits(topology, new, running, process, wire, other):
+                who = f"the new code and the running process {process} may not understand each other"
+                warnings.setdefault(problem, f"{who} in {_subject(wire)}: {problem}")
+            if wire.endswith(ANSWER_SUFFIX) or process not in going | in_turns:
+                continue
             because = misfit(other, own)  # first what the new source can fix
             if process not in going:
                 if because:
@@ -165,11 +179,40 @@ async def _compare_layouts(
                     f"{because}"
                 )
                 misfits[f"{text}. You can also fix this by restarting that process with `{hint}`"] = None
-                if _is_parked(topology, new, running_interfaces(topology, survey), process, wire, other):
+                if _is_parked(topology, new, running, process, wire, other):
                     verdict.parking.append(text)
     verdict.misfits += misfits
     verdict.in_turns += passing.values()
+    said = "\n".join((*verdict.misfits, *verdict.in_turns))
+    verdict.warnings += [line for problem, line in warnings.items() if problem not in said]
     return verdict
+
+
+def _subject(name: str) -> str:
+    wire = name.removesuffix(ANSWER_SUFFIX)
+    return f"the message {wire}" if wire == name else f"the answer to {wire}"
+
+
+def _possible_misfits(
+    topology: Topology, new: NewCode, running: Interfaces, process: str, name: str, other: Layout
+) -> list[str]:
+    """Return why a message or an answer may be refused, in each direction that it can take between the two codes."""
+    owner, own = new.layouts[name]
+    if own.text == other.text:
+        return []
+    wire = name.removesuffix(ANSWER_SUFFIX)
+    there = topology.processes_by_name()[process].instance_names
+    old = [each for instance, each in running.items() if instance in there]
+    fresh = [each for instance, each in new.interfaces.items() if instance not in there]
+    found = []
+    for senders, receivers, sent, expected in ((old, fresh, other, own), (fresh, old, own, other)):
+        is_linked = any(wire in wires for each in senders for wires in each.sends.values())
+        # Interfaces do not list what is published. A side that has a message without a handler sends it somehow.
+        may_publish = senders is old or owner not in there
+        is_sent = is_linked or (may_publish and not any(wire in each.handles for each in senders))
+        if is_sent and any(wire in each.handles for each in receivers):
+            found += possible_misfits(sent, expected) if wire == name else possible_misfits(expected, sent)
+    return found
 
 
 def _is_parked(

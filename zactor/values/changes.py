@@ -8,7 +8,7 @@ So a state also stores the *shape* of each class in it: fields, types and member
 
 Invariant: a stored value keeps its meaning, or the new code is refused. Only the user's `upgrade` may drop a value or
 give it another meaning, and `upgrade` can read the removed fields for that. An operator may drop a
-field in a return to earlier code (`dropped_fields.py`).
+field in a return to earlier code (`droppable_fields.py`).
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from typing import Any
 
 import msgspec
 
-from zactor.values import classes, dropped_fields, models
+from zactor.values import classes, droppable_fields, models
 from zactor.values.classes import class_named, field_names
 from zactor.values.comparing import fits
 from zactor.values.plain import PLAIN
 from zactor.values.renames import former_names_of
 from zactor.values.secret import parts_in
-from zactor.values.shapes import is_model, type_text, types_in, types_of
+from zactor.values.shapes import is_model, type_text, types_of
 from zactor.values.stored import (
     FieldDump,
     StandIn,
@@ -43,7 +43,8 @@ from zactor.values.stored import (
     object_of,
     renamed,
 )
-from zactor.values.typed_dicts import DeclaredKeys, key_misfit, keys_in, known_types_of
+from zactor.values.type_descriptions import describe_type, known_types_of
+from zactor.values.typed_dicts import DeclaredKeys, key_misfit, keys_in
 
 
 class Shape(msgspec.Struct, array_like=True):
@@ -89,21 +90,22 @@ def shapes_of(kinds: Iterable[type]) -> Shapes:
 @functools.lru_cache(maxsize=4096)
 def shape_of(kind: Any) -> Shape:
     """Describe a class as it is now: its sort, and its fields or members."""
-    if issubclass(kind, enum.Enum):
+    described = describe_type(kind)
+    if described.sort in ("enum", "flag"):
         members = {}
-        for name, member in kind.__members__.items():
+        for name, member in described.members.items():
             with contextlib.suppress(Unkeepable):  # no state can hold such a member
                 members[name] = dumps(member.value)
-        return Shape("flag" if issubclass(kind, enum.Flag) else "enum", members=members)
+        return Shape(described.sort, members=members)
     if (names := field_names(kind)) is None:
         return Shape(getattr(classes.base_of(kind), "__name__", "other"))
+    declared = {field.attribute: keys_in(field.type.annotation) for field in described.fields}
     types = _types(kind)
     former = former_names_of(kind)
     sort = "fields"
     if is_model(kind):
         sort = "open model" if classes.allows_extra(kind) else "model"
     fields = {name: (type_text(types.get(name, Any)), former.get(name)) for name in names}
-    declared = {name: keys_in(each) for name, each in known_types_of(kind).items() if name in names}
     keys = {name: found for name, found in declared.items() if found}
     return Shape(sort, fields, keys=keys)
 
@@ -116,12 +118,18 @@ def _types(kind: Any) -> dict[str, Any]:
 
 
 def are_current(shapes: Shapes) -> bool:
-    """Return whether each class in `shapes` still exists under its name, and still has that shape."""
+    """Return whether each class in `shapes` still exists under its name, and still has that shape.
+
+    The order of fields counts in a class that travels as an array, since timers and outboxes hold such arrays.
+    """
     if not shapes:
         return True
     with contextlib.suppress(Exception):  # a module that fails to import matters only if a value still needs it
         kinds = [class_named(*name.split(":")) for name in shapes]
-        return shapes_of(kind for kind in kinds if kind is not None) == shapes
+        for kind, old in zip(kinds, shapes.values(), strict=True):
+            if kind is None or (tuple(old.fields) != (field_names(kind) or ()) and describe_type(kind).is_positional):
+                return False
+        return shapes_of(filter(None, kinds)) == shapes
     return False
 
 
@@ -137,7 +145,7 @@ def classes_named_in(content: bytes) -> set[type]:
 @functools.lru_cache(maxsize=4096)
 def enums_in(kind: Any) -> list[type]:
     """Return the enums that the fields of a class declare, at any depth."""
-    return [each for each in types_in(kind) if isinstance(each, type) and issubclass(each, enum.Enum)]
+    return [each.own for each in describe_type(kind).walk() if each.sort in ("enum", "flag")]
 
 
 def check_members(value: Any, shapes: Shapes) -> None:
@@ -182,6 +190,7 @@ class Migration:
         self.needs_upgrade = False
         self._is_stale = False  # the last value has a field that is unknown to both the old shape and the class
         self.key_misfit = ""
+        self.has_run_factory = False  # the `default_factory` of a new field, for any value that was read
         self._gone: dict[tuple[type, str], _GoneField] = {}  # of all values that were read: `read` does not reset it
 
     def read(self, content: bytes, *other: Any) -> Any:
@@ -291,10 +300,10 @@ class Migration:
         if not stored.fields.keys().isdisjoint(new_names) or (old or shape).sort != shape.sort:
             self.is_changed = True
 
-        # `present` and `missing` have names of the class. `kept` and `gone` have stored names.
-        kept = {name for name in stored.fields if name in shape.fields and name not in new_names.values()}
-        present = (kept - new_names.keys()) | {name for was, name in new_names.items() if was in stored.fields}
-        gone = {name: item for name, item in stored.fields.items() if name not in kept and name not in new_names}
+        # `present` and `missing` have names of the class. `unmoved` and `gone` have stored names.
+        unmoved = {name for name in stored.fields if name in shape.fields and name not in new_names.values()}
+        present = (unmoved - new_names.keys()) | {name for was, name in new_names.items() if was in stored.fields}
+        gone = {name: item for name, item in stored.fields.items() if name not in unmoved and name not in new_names}
         attributes = (stored.more or {}).get("attributes", {})
         missing = [name for name in shape.fields if name not in present and name not in attributes]
         is_dump = is_model(kind) and stored.more is None  # a model that is stored by its fields always has `more`
@@ -303,6 +312,9 @@ class Migration:
         if shape.sort == "open model":
             gone = {name: item for name, item in gone.items() if old is not None and name in old.fields}
         self._check_gone(kind, gone, missing, old, shape)
+        for name in missing:
+            self.has_run_factory |= name in _factories_of(kind)
+            self.is_changed |= _default_varies(kind, name)  # else each read would give the object another value
 
         staying = {name: item for name, item in stored.fields.items() if name not in gone}
         is_dump_of_0_1 = is_dump and old is None  # the model's validators get the whole dump, as in that version
@@ -342,7 +354,7 @@ class Migration:
         declared_new = [name for name, (_, was) in shape.fields.items() if was == "" and name not in old.fields]
         if len(declared_new) < len(lost) and not self._is_upgrade:
             for name in list(lost):
-                if dropped_fields.try_to_drop(kind, name):
+                if droppable_fields.try_to_drop(kind, name):
                     lost.remove(name)
         if len(declared_new) >= len(lost):
             self.is_changed = True
@@ -400,11 +412,26 @@ def new_names_between(old: Shape, shape: Shape) -> dict[str, str]:
     return found
 
 
+@functools.lru_cache(maxsize=4096)
+def _factories_of(kind: Any) -> set[str]:
+    """Return the fields whose default is made by a function of the user."""
+    return classes.defaults_of(kind).keys() - classes.constant_defaults_of(kind).keys()
+
+
+@functools.lru_cache(maxsize=4096)
+def _default_varies(kind: Any, name: str) -> bool:
+    """Return whether two calls of a field's factory give different values that can be stored, as `uuid4` does."""
+    with contextlib.suppress(Exception):  # the field has no default, or its factory raises
+        make = classes.defaults_of(kind)[name]
+        return dumps(make({})) != dumps(make({}))
+    return False
+
+
 def _default_text(kind: Any, name: str) -> str:
     """Return `, default=...` for the `field(...)` in a hint, if the field has a constant plain default; else ""."""
     with contextlib.suppress(Exception):  # the field has no default, or its factory raises
         default = classes.defaults_of(kind)[name]({})
-        if default.__class__ in PLAIN and default == classes.defaults_of(kind)[name]({}):  # a factory may vary
+        if default.__class__ in PLAIN and not _default_varies(kind, name):
             return f", default={default!r}"
     return ""
 

@@ -25,7 +25,9 @@ from zactor.values import arrays, classes, models, stored
 from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
 from zactor.values.comparing import fits
 from zactor.values.fields import tag_of
+from zactor.values.members import labelled_member
 from zactor.values.plain import Decode, decode_any, extension, simple_of, unchanged
+from zactor.values.renames import former_names_of, matched_names
 from zactor.values.secret import is_secret
 from zactor.values.shapes import (
     Ref,
@@ -194,12 +196,18 @@ class ValueReader:
 
     def _object(self, each: stored.StoredObject) -> Any:
         """Make an object that was sent. Raises `Ambiguous` if the sender's class may have a field by another name."""
-        kind = stored.class_for(each, self.find)
+        kind: Any = stored.class_for(each, self.find)
+        if issubclass(kind, enum.Enum):
+            label = each.fields.get("label")
+            return kind(each.fields["value"]) if label is None else labelled_member(kind, each.fields["value"], label)
         names = field_names(kind)
-        if names is not None and not issubclass(kind, enum.Enum) and not (is_model(kind) and each.more is None):
-            given = {stored.renamed(kind, each.fields).get(name, name) for name in each.fields}
-            models.check_names(kind, sorted(given.difference(names)), [name for name in names if name not in given])
-        return stored.object_of(each, kind)
+        if names is None or (is_model(kind) and each.more is None) or tuple(each.fields) == names:
+            return stored.object_of(each, kind)
+        written = {name: (each.more or {}).get("was", {}).get(name) for name in each.fields}
+        sources = matched_names(written, {name: former_names_of(kind).get(name) for name in names})
+        left = [name for name, was in written.items() if name not in sources.values() and was != ""]
+        models.check_names(kind, sorted(left), [name for name in names if name not in sources])
+        return stored.object_of(each, kind, {old: new for new, old in sources.items() if old != new})
 
     def _object_or_fields(self, each: stored.StoredObject) -> Any:
         """Make an object that was sent, or return its fields if this process cannot import the object's class."""
@@ -225,6 +233,8 @@ class ValueReader:
                 problem = found
         first = memoryview(body)[0]
         kind = resolved(annotation)
+        if decode is None and self.in_c(kind) is not None:  # msgspec does not know the alias of `typing_extensions`
+            return self.part(kind, body)
         if first not in _ARRAYS and first not in _MAPS:
             value = self.in_c(Any)(body)  # type: ignore[misc]
             # A long number or a standard type. The decoder in C has not checked it against the declared limits.

@@ -108,6 +108,35 @@ def former_names_of(kind: type) -> dict[str, str]:
     return found
 
 
+def matched_names(written: Mapping[str, str | None], present: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the writer's name for each field of the reader that the writer has, too.
+
+    Both arguments have the former name of each field. Either side may be the newer one.
+    """
+    reused = _reused_names(written, present) | _reused_names(present, written)
+    renamed = {was: name for name, was in written.items() if was}
+    found = {}
+    for name, was in present.items():
+        if name in written and name not in reused:
+            found[name] = name
+        elif was and was in written:
+            found[name] = was
+        elif name in renamed:
+            found[name] = renamed[name]
+    return found
+
+
+def _reused_names(old: Mapping[str, str | None], new: Mapping[str, str | None]) -> set[str]:
+    """Return the names that a renamed field has given up, and that another field has taken with a `was` of its own."""
+    found: set[str] = set()
+    for name in new.keys() - old.keys():
+        was = new[name]
+        while was and was in old and was not in found and new.get(was) not in (None, old[was]):
+            found.add(was)
+            was = new[was]
+    return found
+
+
 @functools.lru_cache(maxsize=4096)
 def aliases_of(kind: type) -> tuple[str, ...]:
     """Return the other names that a class has in the imported modules, such as `Order` after `Order = Purchase`."""

@@ -11,50 +11,69 @@ from __future__ import annotations
 import contextlib
 import enum
 import functools
-from typing import Any
+import re
+from typing import Any, TypeAlias
 
 import msgspec
 
 from zactor.values import models
-from zactor.values.changes import Migration, Shape, ShapeMismatch, Shapes, are_current
+from zactor.values.changes import Migration, Shape, ShapeMismatch, Shapes, are_current, shape_of
 from zactor.values.classes import class_named, generic_of, has_shape, is_shipped
 from zactor.values.comparing import fits
 from zactor.values.fields import tag_of
+from zactor.values.packing import packed
 from zactor.values.plain import PLAIN, UNDECODABLE, encoded, extension, unchanged
 from zactor.values.reading import OBJECTS, concrete, reader_of
+from zactor.values.secret import has_secret
 from zactor.values.shapes import (
-    arms_of,
-    class_of,
     is_model,
-    is_typed_dict,
-    item_types,
     names_of,
-    pair_types,
-    resolved,
     type_text,
-    types_in,
-    types_of,
 )
 from zactor.values.stored import StoredObject, class_for, loads
+from zactor.values.type_descriptions import TypeDescription, describe_type
+
+OmittedDefaults: TypeAlias = dict[str, dict[str, bytes]]
+"""The results of `omitted_defaults`, by the names of the classes, as in `Shapes`."""
 
 
 @functools.lru_cache(maxsize=4096)
 def classes_in_type(annotation: Any) -> frozenset[type]:
     """Return the user's enums and classes with fields that a type contains, at any depth."""
-    found = (class_of(each) for each in types_in(annotation))
+    found: list[Any] = []
+    for each in describe_type(annotation).walk():
+        found += each.own, *map(type, each.members.values())  # a `Literal` may have members of an enum
     return frozenset(generic_of(each) for each in found if has_shape(each) and not is_shipped(each))
 
 
-def read_changed(annotation: Any, body: bytes, shapes: Shapes, migration: Migration) -> Any:
+@functools.lru_cache(maxsize=4096)
+def omitted_defaults(described: TypeDescription) -> dict[str, bytes]:
+    """Return the encoded values that a struct with `omit_defaults` leaves out of its sent form, by attribute."""
+    if described.sort != "struct" or not described.own.__struct_config__.omit_defaults:
+        return {}
+    found = {}
+    for field in described.fields:
+        default = field.factory() if field.factory in (list, dict, set) else field.default
+        with contextlib.suppress(TypeError):  # the field has no such default, or it is `UNSET`
+            found[field.attribute] = encoded(packed(default, field.type.annotation))
+    return {name: content for name, content in found.items() if not has_secret(content)}  # layouts are recorded
+
+
+def read_changed(
+    annotation: Any, body: bytes, shapes: Shapes, migration: Migration, omitted: OmittedDefaults | None = None
+) -> Any:
     """Decode a value with the present classes. `shapes` describes the classes with which the value was encoded.
 
     Raises `ShapeMismatch` if a change of a class would lose a part or its meaning, and else ValueError for a bad value.
     """
-    reader = _ChangedReader(annotation, shapes, migration)
+    reader = _ChangedReader(annotation, shapes, migration, omitted or {})
     try:
-        value = reader.value(annotation, msgspec.msgpack.decode(body, ext_hook=reader.extension), "", is_dump=False)
+        value = reader.value(
+            describe_type(annotation), msgspec.msgpack.decode(body, ext_hook=reader.extension), "", is_dump=False
+        )
     except _OtherType as problem:
-        raise ShapeMismatch(reader.lost_class or f"a value {problem}: keep its old type while it is stored") from None
+        because = f"a value{problem.place} {problem}: keep its old type while it is stored"
+        raise ShapeMismatch(reader.lost_class or because) from None
     except ShapeMismatch as problem:
         raise ShapeMismatch(reader.lost_class or str(problem)) from None
     except Exception as problem:  # the user's classes check their values, and may raise anything
@@ -67,6 +86,8 @@ def read_changed(annotation: Any, body: bytes, shapes: Shapes, migration: Migrat
 class _OtherType(ValueError):
     """A part of the value was written for another type than the type that is declared now."""
 
+    place = ""
+
 
 class _ChangedReader:
     """Converts one decoded value to its present type, part by part.
@@ -75,10 +96,11 @@ class _ChangedReader:
     error about the old class, which is more useful than the error about the part.
     """
 
-    def __init__(self, annotation: Any, shapes: Shapes, migration: Migration) -> None:
+    def __init__(self, annotation: Any, shapes: Shapes, migration: Migration, omitted: OmittedDefaults) -> None:
         self._leaves = reader_of(annotation)
         self._migration = migration
         self._shapes = shapes
+        self._omitted = omitted
         self._old_names: dict[type, str] = {}
         self._gone: list[str] = []
         self.lost_class = ""
@@ -97,31 +119,36 @@ class _ChangedReader:
             return self._migration.read(bytes(content), unchanged)
         return extension(code, content, self.extension)
 
-    def value(self, annotation: Any, plain: Any, old_type: str, *, is_dump: bool) -> Any:
+    def value(self, described: TypeDescription, plain: Any, old_type: str, *, is_dump: bool) -> Any:
         """Convert a part to its present type. `old_type` is the text of the old type; `is_dump` is True in a model."""
-        kind = resolved(annotation)
-        own = class_of(kind)
-        if kind is Any or not (plain.__class__ in PLAIN or plain.__class__ in (list, tuple, dict)):
+        if described.sort == "any" or not (plain.__class__ in PLAIN or plain.__class__ in (list, tuple, dict)):
             return plain  # `extension` has made this value already
-        if len(arms := arms_of(kind)) > 1:
-            return self._of_union(arms, plain, old_type, is_dump=is_dump)
-        if plain is None and own is not type(None) and not (isinstance(own, type) and issubclass(own, enum.Enum)):
+        if described.sort == "union":
+            return self._of_union(described.arms, plain, old_type, is_dump=is_dump)
+        if plain is None and described.own is not type(None) and not described.members:
             raise _OtherType("is None")
-        if has_shape(own) and not is_shipped(own):
-            return self._object(kind, plain, is_dump=is_dump)
-        if is_typed_dict(own) and isinstance(plain, dict):
-            types = types_of(kind)
-            return {name: self.value(types.get(name, Any), item, "", is_dump=is_dump) for name, item in plain.items()}
-        if concrete(kind) is dict and isinstance(plain, dict):
-            key_type, item_type = pair_types(kind)
-            part = functools.partial(self.value, old_type=old_type, is_dump=is_dump)
-            return {part(key_type, key): part(item_type, item) for key, item in plain.items()}
-        if concrete(kind) not in (None, dict) and isinstance(plain, list | tuple):
-            types_of_items = item_types(kind, len(plain))
-            if len(types_of_items) == len(plain):
-                pairs = zip(types_of_items, plain, strict=True)
-                return concrete(kind)(self.value(each, item, old_type, is_dump=is_dump) for each, item in pairs)
-        return self._leaf(annotation, plain, is_dump=is_dump)
+        if len(classes := set(map(type, described.members.values()))) == 1 and classes <= self._old_names.keys():
+            described = describe_type(*classes)  # a `Literal` of members has their values
+        if has_shape(described.own) and not is_shipped(described.own):
+            return self._object(described, plain, is_dump=is_dump)
+        if described.sort == "typed dict" and isinstance(plain, dict):
+            return {
+                name: self.value(described.type_of(name), item, "", is_dump=is_dump) for name, item in plain.items()
+            }
+        part = functools.partial(self.value, old_type=old_type, is_dump=is_dump)
+        container = concrete(described.kind)
+        if container and plain.__class__ is tuple and issubclass(tuple, described.own):
+            container = tuple  # the stored form has brought a tuple in a `Sequence`
+        if is_dump and container is None and described.parts and classes_in_type(described.kind):
+            container = functools.partial(_dumped_collection, described)
+        if container and described.sort == "dict" and isinstance(plain, dict):
+            key_type, item_type = described.parts
+            return container({part(key_type, key): part(item_type, item) for key, item in plain.items()})
+        if container and described.sort != "dict" and isinstance(plain, list | tuple):
+            types = described.parts * len(plain) if described.sort == "many" else described.parts
+            if len(types) == len(plain):
+                return container(map(part, types, plain))
+        return self._leaf(described.annotation, plain, is_dump=is_dump)
 
     def _leaf(self, annotation: Any, plain: Any, *, is_dump: bool) -> Any:
         try:
@@ -131,13 +158,14 @@ class _ChangedReader:
         except (*UNDECODABLE, TypeError):
             raise _OtherType(f"is not a {type_text(annotation)}") from None
 
-    def _of_union(self, arms: tuple[Any, ...], plain: Any, old_type: str, *, is_dump: bool) -> Any:
+    def _of_union(self, arms: tuple[TypeDescription, ...], plain: Any, old_type: str, *, is_dump: bool) -> Any:
         """Convert a part to the first type of a union that takes it. The types that the old union had come first."""
-        if plain is None and type(None) in arms:
+        if plain is None and any(arm.own is type(None) for arm in arms):
             return None
-        suitable = [arm for arm in arms if self._suits(class_of(resolved(arm)), plain)]
-        old_arms = old_type.split(" | ")
-        for arm in sorted(suitable, key=lambda arm: (type_text(arm) not in old_arms, arm is not plain.__class__)):
+        suitable = [arm for arm in arms if self._suits(arm.own, plain)]
+        old_names = _names_in(old_type)  # the union may stand within a collection
+        suitable.sort(key=lambda arm: (not _names_in(type_text(arm.kind)) <= old_names, arm.kind is not type(plain)))
+        for arm in suitable:
             with contextlib.suppress(_OtherType):
                 return self.value(arm, plain, old_type, is_dump=is_dump)
         raise _OtherType("matches none of its declared types")
@@ -157,9 +185,9 @@ class _ChangedReader:
         has_fields = fields.keys() >= {name for name in old.fields if name[0] != "_"}
         return has_fields and all(repr(plain[name]) in old.type_of(name) for name in literals)
 
-    def _object(self, kind: Any, plain: Any, *, is_dump: bool) -> Any:
+    def _object(self, described: TypeDescription, plain: Any, *, is_dump: bool) -> Any:
         """Make an object of today's class from a value that was encoded with an older version of the class."""
-        own = class_of(kind)
+        own = described.own
         if generic_of(own) not in self._old_names:
             self._note_lost_class()
             raise _OtherType(f"is not a {own.__name__}")
@@ -175,16 +203,21 @@ class _ChangedReader:
             written = self._fields_of_dump(own, plain, old)
         else:
             written = _fields_of_struct(own, plain, old)
+            for field, content in self._omitted.get(old_name, {}).items():
+                if field not in written:
+                    written[field] = msgspec.msgpack.decode(content, ext_hook=self.extension)
         new_names = self._migration.new_names(own, old, written)
-        types = types_of(kind)
         fields = {}
         for field, item in written.items():
-            annotation = types.get(new_names.get(field, field), Any)
+            present = described.type_of(new_names.get(field, field))
             old_type = old.type_of(field)
             try:
-                fields[field] = self.value(annotation, item, old_type, is_dump=is_dump)
-            except _OtherType:
-                if type_text(annotation) == old_type or fits(annotation, item):
+                fields[field] = self.value(present, item, old_type, is_dump=is_dump)
+            except _OtherType as problem:
+                # A shape has neither the argument of a generic class, nor the type behind an alias.
+                is_unnoticed = shape_of(generic_of(own)).type_of(new_names.get(field, field)) == old_type
+                if is_unnoticed or fits(present.annotation, item):
+                    problem.place = problem.place or f" in {own.__name__}.{field}"
                     raise
                 fields[field] = item  # the migration refuses this value, and names the field and both types
         return self._migration.make(StoredObject(module, name, fields, {}), own)  # `more=None` would mean a dump
@@ -214,12 +247,22 @@ class _ChangedReader:
             self.lost_class = str(problem)
 
 
+def _names_in(text: str) -> set[str]:
+    return set(re.findall(r"\w+", text))
+
+
+def _dumped_collection(described: TypeDescription, items: Any) -> Any:
+    """Make a collection that only a model's dump has in a plain form, such as a `deque`, from its converted items."""
+    return models.adapter_of(described.kind).validate_python(items if described.sort == "dict" else list(items))
+
+
 def _fields_of_struct(kind: Any, plain: Any, old: Shape) -> dict[str, Any]:
     """Return the fields of a struct, a dataclass or a named tuple by their old names."""
     tag = tag_of(kind)
     if isinstance(plain, list | tuple):
         # An array has no names, so this relies on the order of the fields in the stored shape.
-        return dict(zip(old.fields, plain if tag is None else plain[1:], strict=False))
+        had_tag = len(plain) > len(old.fields) or (tag is not None and tag.value in plain[:1])
+        return dict(zip(old.fields, plain[1:] if had_tag else plain, strict=False))
     if not isinstance(plain, dict):
         raise _OtherType(f"is not a {kind.__name__}")
     named = _by_old_names(plain, {sent: name for name, sent in names_of(kind)}, old)

@@ -40,6 +40,7 @@ from msgspec.msgpack import Ext
 from zactor.values import arrays, classes, models, tensors
 from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
 from zactor.values.comparing import same
+from zactor.values.members import label_of
 from zactor.values.plain import (
     PLAIN,
     TOO_DEEP,
@@ -87,7 +88,8 @@ class StoredObject(NamedTuple):
     - `set`: the fields of a model that were set explicitly.
     - `given`: True if `set` is a `GivenFields`.
     - `arguments`: the type arguments of a generic model.
-    - `member`: True for a member of an enum.
+    - `member`: True for a member of an enum. If it was sent, `fields` also has a `label`: see `members.py`.
+    - `was`: the former names of the fields, if the object was sent.
     - `shown`, `texts`, `bare` and `public`: how to show the object without its class. See `_shown` and
       `dumps_for_readers`.
     """
@@ -210,7 +212,8 @@ class ValueWriter:
         """Pack a value of any class that is no standard type."""
         kind = value.__class__
         if isinstance(value, enum.Enum):
-            member = *self._name(kind), self._fields(kind, {"value": value.value})
+            label = {"label": label_of(value)} if self._is_sent else {}
+            member = *self._name(kind), self._fields(kind, {"value": value.value} | label)
             return (_TAGS["object"], *member, {"member": True}) if self._marks_members else (_TAGS["class"], *member)
         if field_names(kind) is not None:
             return self._model(value) if is_model(kind) else self._with_fields(value)
@@ -219,7 +222,7 @@ class ValueWriter:
         if arrays.is_array(value):
             return self._array(value)
         if classes.can_be_derived(value):
-            more = self._packed_more(self._attributes(value))
+            more = self._packed_more(self._beside_fields(value))
             return _TAGS["object"], *self._name(kind), self._packed(classes.base_value(value)), more
         return _TAGS["other"], self._other(value)
 
@@ -248,7 +251,7 @@ class ValueWriter:
                 raise Unkeepable(
                     f"{kind.__name__}.__post_init__ would refuse it when read ({problem}): {hint}"
                 ) from None
-        more = self._attributes(value)
+        more = self._beside_fields(value)
         if self._marks_public and (more or isinstance(value, msgspec.Struct)):
             more |= _public_of_struct(kind, fields, has_attributes=bool(more))
         packed = *self._name(kind), self._fields(kind, fields)
@@ -264,7 +267,7 @@ class ValueWriter:
         try:
             if not kind.model_fields.keys().isdisjoint(value.__pydantic_extra__ or ()):
                 raise Unkeepable(f"{kind.__name__} has an extra value with the name of a field: remove it")
-            more = self._attributes(value)
+            more = self._beside_fields(value)
             if value.__pydantic_fields_set__.__class__ is classes.GivenFields:
                 more["given"] = True
             if "given" in more or value.__pydantic_fields_set__ != fields.keys() - kind.__private_attributes__.keys():
@@ -286,9 +289,12 @@ class ValueWriter:
         finally:
             self._marks_members = marked
 
-    def _attributes(self, value: Any) -> dict[str, Any]:
+    def _beside_fields(self, value: Any) -> dict[str, Any]:
         attributes = attributes_in(value)
-        return {"attributes": self._fields(value.__class__, attributes)} if attributes else {}
+        more = {"attributes": self._fields(value.__class__, attributes)} if attributes else {}
+        if self._is_sent and (former_names := former_names_of(value.__class__)):
+            more["was"] = former_names
+        return more
 
     def _packed_more(self, more: dict[str, Any]) -> Any:
         return (_TAGS["dict"], list(more), list(more.values())) if more else more  # the values are packed already
@@ -663,8 +669,8 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
     # The class may have changed: a field may have another name, and an attribute may have become a field.
     if isinstance(fields, dict):
         new_names = renamed(kind, fields) if new_names is None else new_names
-        kept = {name: item for name, item in fields.items() if name not in new_names}
-        fields = {name: item for name, item in attributes.items() if name in names} | kept
+        unmoved = {name: item for name, item in fields.items() if name not in new_names}
+        fields = {name: item for name, item in attributes.items() if name in names} | unmoved
         fields |= {name: stored.fields[old] for old, name in new_names.items() if old in stored.fields}
     if is_model(kind) and stored.more is None:
         return models.from_stored_dump(kind, fields)

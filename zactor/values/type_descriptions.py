@@ -161,6 +161,10 @@ class TypeDescription:
         types_of(self.kind)
         return [field for field in self.fields if field.is_in_init or has_all]
 
+    def type_of(self, attribute: str) -> TypeDescription:
+        """Return the type of a field, or `Any` if there is no such field."""
+        return next((field.type for field in self.fields if field.attribute == attribute), None) or describe_type(Any)
+
     def walk(self, enters: Callable[[TypeDescription], bool] = bool) -> Iterator[TypeDescription]:
         """Yield this type, and its parts and the types of its fields at any depth.
 

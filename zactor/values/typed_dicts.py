@@ -7,14 +7,12 @@ stored with a value, and `key_misfit` is called only when that result has change
 
 from __future__ import annotations
 
-import sys
 import typing
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, TypeAlias
 
 from zactor.values.classes import field_names
 from zactor.values.comparing import fits
-from zactor.values.hints import known_type, written_annotations
 from zactor.values.shapes import (
     Ref,
     arms_of,
@@ -26,16 +24,13 @@ from zactor.values.shapes import (
     pair_types,
     resolved,
     type_text,
-    types_of,
 )
+from zactor.values.type_descriptions import TYPES_MAX, known_types_of
 
 DeclaredKeys: TypeAlias = dict[str, dict[str, tuple[str, bool]]]
 """By the name of a `TypedDict`, and then by key: the text of the key's type, and whether the key is required."""
 
 _KEEP_BOTH = "declare the old keys and the new ones as `NotRequired`, and handle both"
-
-TYPES_MAX = 1000
-"""The most types within one type that are searched for keys. A generic type may contain ever larger forms of itself."""
 
 
 def keys_in(annotation: Any) -> DeclaredKeys:
@@ -76,18 +71,6 @@ def may_fit(annotation: Any, value: Any) -> bool:
         return fits(annotation, value)
     except (NameError, TypeError, AttributeError):
         return True
-
-
-def known_types_of(kind: Any) -> dict[str, Any]:
-    """Return the types of a class's fields, with `Any` for each name that exists only for type checkers."""
-    try:
-        return types_of(kind)
-    except Exception:  # an annotation may be any expression
-        return {
-            name: known_type(annotation, getattr(sys.modules.get(base.__module__), "__dict__", {}))
-            for base in reversed(class_of(kind).__mro__)
-            for name, annotation in written_annotations(base).items()
-        }
 
 
 class _KeyCheck:

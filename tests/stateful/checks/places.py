@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
@@ -346,11 +346,12 @@ def give_back(stage: Stage, node: str) -> None:
     stage.ask(parked.id, GiveBack(number=int(parked.id.partition("#")[2])))
 
 
-def read_everywhere(stage: Stage, app: Any) -> dict[str, str]:
+def read_everywhere(stage: Stage, app: Any, names: Collection[str] = PLACES) -> dict[str, str]:
     """Let each place give up its value, and return what the code has seen."""
     things = sys.modules["elsewhere" if hasattr(app, "elsewhere") else "things"]
     app.is_up = True
-    for name, place in PLACES.items():
+    for name in names:
+        place = PLACES[name]
         address = f"{node_of(name)}:1"
         if "parked" in name:
             give_back(stage, node_of(name))
@@ -367,7 +368,7 @@ def read_everywhere(stage: Stage, app: Any) -> dict[str, str]:
             app.seen[name] = _error_of_a_run(stage, address, things)
         elif place.check == "runs":
             stage.ask(address, app.Go())
-    stage.run(7, lambda: len(app.seen) == len(PLACES))
+    stage.run(7, lambda: len(app.seen) == len(names))
     return dict(app.seen)
 
 

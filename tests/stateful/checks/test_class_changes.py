@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
-from tests.stateful.checks.class_changes import CHANGES, HEADS, SHOWN, Source, things
+from tests.stateful.checks.class_changes import CHANGES, COUNT, HEADS, SHOWN, Source, things
 from tests.stateful.checks.places import (
     APP,
     PLACES,
     Deployment,
     load,
+    node_of,
     nodes_of,
     read_everywhere,
     refusals,
@@ -104,3 +105,21 @@ def test_a_durable_actor_without_copies_does_not_start_with_code_that_cannot_rea
     ground.run(15, lambda: app.seen)
 
     assert app.seen == {place: SHOWN}
+
+
+@pytest.mark.parametrize("place", ["kept answer", "row"])
+def test_the_factory_of_a_new_field_gives_a_stored_value_one_result(place: str, monkeypatch) -> None:
+    deployment = Deployment(monkeypatch)
+    old = Source(things("dataclass", is_nested=False), APP)
+    new = old.replaced(COUNT, f"{COUNT}    id: UUID = dataclasses.field(default_factory=__import__('uuid').uuid4)\n")
+    new = new.added("def shown(value): return str(value.id)")
+    seen = []
+    for source in (old, new, new):
+        app = load(source)
+        with deployment.started({node_of(place): app.Keeper, "caller": app.Caller}) as stage:
+            if source is old:
+                stage.ask("row:1" if place == "row" else "caller", app.Store(place=place))
+            else:
+                seen += [read_everywhere(stage, app, [place])[place] for _ in range(2)]
+
+    assert seen == seen[:1] * 4

@@ -16,7 +16,7 @@ from zactor.stateful.checks.stored_state import objection
 from zactor.stateful.durable.kept_values import KeptValue
 from zactor.stateful.durable.messages import GetCopy, KeptPage, RemoveTimers
 from zactor.topology.model import Instance
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 from zactor.values.changes import Migration, shapes_of
 from zactor.values.stored import dumps
 
@@ -78,21 +78,21 @@ class KeyedBell(Bell, keyed=True):
 def test_a_field_is_dropped_only_by_consent_and_counted_by_the_check(monkeypatch: pytest.MonkeyPatch) -> None:
     content, shapes = dumps(Line(1, "kg")), shapes_of([Line])
     monkeypatch.setattr(HERE, "Line", EARLIER)
-    monkeypatch.setattr(dropped_fields, "accepted", {"Line.other", "Other.unit"})
+    monkeypatch.setattr(droppable_fields, "accepted", {"Line.other", "Other.unit"})
     migration = Migration(shapes, "", is_upgrade=False)
 
-    with dropped_fields.counting() as counts:
+    with droppable_fields.counting() as counts:
         for key in "aab":
             migration.read(content)
-            dropped_fields.count("boxes", key)
-        dropped_fields.count("boxes", "c")
+            droppable_fields.count("boxes", key)
+        droppable_fields.count("boxes", "c")
     assert counts == {("Line.unit", "boxes"): {"a", "b"}}
     with pytest.raises(ValueError, match=r"Line\.unit is stored"):
         migration.read(content)
 
-    dropped_fields.accepted.add("Line.unit")
+    droppable_fields.accepted.add("Line.unit")
     assert (migration.read(content), migration.is_changed) == (EARLIER(1), True)
-    assert [dropped_fields.exists(each) for each in ("Line.count", "Line.unit")] == [True, False]
+    assert [droppable_fields.exists(each) for each in ("Line.count", "Line.unit")] == [True, False]
 
 
 @pytest.mark.parametrize(("kind", "address"), [(Bell, "carts"), (KeyedBell, "carts:1")])
@@ -113,7 +113,7 @@ def test_a_return_is_refused_for_a_timer_without_a_handler(virtual) -> None:
     earlier = type(Actor)("Bell", (Actor,), members, durable=True)
     instance = Instance("bell", "bell", registry.lend(earlier), "/", {}, {}, None, durable=1)
 
-    with dropped_fields.counting():
+    with droppable_fields.counting():
         assert "state timers bell --remove Ring" in objection(instance, {"": copy})
 
 

@@ -26,7 +26,7 @@ from zactor.stateful.durable.kept_values import FAILURE, KeptValue
 from zactor.stateful.durable.messages import KeptPage, ReadKept
 from zactor.topology.read import load
 from zactor.upgrades.state_checks import ReturnVerdict
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 
 LOST = {"audit": {"shop.Noted"}}
 
@@ -82,7 +82,7 @@ async def test_only_a_return_lets_an_unreadable_message_leave_its_outbox(
         value = KeptValue(receiver, FAILURE, "asyncio.NoSuchError", b"%d" % (now_s() // stays_s))
         return KeptPage({}, [value] if message.start else [], None if message.start else b"more")
 
-    with dropped_fields.counting() if is_return else contextlib.nullcontext():
+    with droppable_fields.counting() if is_return else contextlib.nullcontext():
         assert bool(await kept_messages.objection(ask, "orders", has_shards=False)) == is_refused
 
 

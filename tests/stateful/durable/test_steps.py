@@ -23,7 +23,7 @@ from zactor.stateful.durable.attempts import BY_NAME, traits_of
 from zactor.stateful.durable.durable_asks import DurableAsk, key_of_ask, wrapped
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.envelopes import FORMS
-from zactor.stateful.durable.kept_shapes import converted
+from zactor.stateful.durable.kept_conversion import converted
 from zactor.stateful.durable.lost_steps import ALONE, EXCUSED, HELD, IN_COMPANY
 from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepsInterrupted, step_name

@@ -20,7 +20,7 @@ from zactor.kernel.versions import read_body
 from zactor.stateful.durable import library_errors, stored_errors
 from zactor.stateful.durable.durable_asks import AskAnswered, failure_of
 from zactor.stateful.durable.entries import Entries
-from zactor.stateful.durable.kept_shapes import converted
+from zactor.stateful.durable.kept_conversion import converted
 from zactor.stateful.durable.stored_errors import DEPTH_MAX, class_at, error_from, error_text, stored_error
 from zactor.values.changes import Migration
 

@@ -163,6 +163,8 @@ class PlannedChange:
                 "doubt": [*doubts, *layouts.misfits, *passing, *layouts.in_turns],
             }
         )
+        for line in layouts.warnings:
+            say(line)
 
     def _judge(self, findings: Mapping[Finding, list[str]]) -> None:
         """Raise `Refused` with the findings that refuse this command, and the way on from the gravest. Or warn."""

@@ -18,7 +18,7 @@ from zactor.kernel.asking.numbered import unless_durable
 from zactor.kernel.cell import RemoteAsk
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.loans import RELEASE
-from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, CREDIT, Chain, Letter
+from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, CREDIT, Chain, Layouts, Letter
 from zactor.kernel.queries import capacity, describing
 from zactor.kernel.topics.missed import DROPPED, PUBLISHED
 from zactor.kernel.versions import layouts_of
@@ -113,8 +113,13 @@ class ControlLetters:
         link.learn(*_layout(letter.body))
 
     def _on_layouts(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
+        has_answers = decoder(Layouts)(letter.body).has_answers
         nodes = [cell for cell in self._kernel.cells.values() if cell.linked is not None]
         if link.rights is not None:
             nodes = [cell for cell in nodes if link.rights.concern(cell.name)]
-        found = {wire: layout.text for cell in nodes for wire, layout in layouts_of(cell.kind).items()}
+        found = {
+            wire: layout.text
+            for cell in nodes
+            for wire, layout in layouts_of(cell.kind, has_answers=has_answers).items()
+        }
         self._mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), found, None)

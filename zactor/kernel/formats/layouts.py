@@ -4,32 +4,48 @@ During an upgrade, two versions of a class talk to each other. An encoded messag
 field in the middle would silently shift all values. Names in each message would prevent that, but cost bytes and time.
 
 So each wire name carries a *mark*, a fingerprint of the names and types of the fields. The whole *layout* travels once
-on each lane. A reader with the same mark decodes as usual. Any other reader matches the fields by name (`_matched`):
+on each lane. A reader with the same mark decodes as usual. Any other reader matches by name (`matching.py`).
 
-- A new field gets the default, and a field that is gone is left out.
-- If each side has a field that the other side lacks, the field may have been renamed. Nobody can know, so the message
-  is refused until the author says: `amount: int = field(was="cents")`, or `was=""` for a new field.
+Every release reads the *basic layout* (`Node`), so its form never changes. It has only a name for an enum, a model or a
+class behind a wrapper. For a type with such a part, the layout also has the whole type table (`type_tables.py`), at a
+place that older releases skip, and the mark ends with the table's checksum. An older release then sees an unknown
+mark, compares the basic layouts, and reads the message as ever.
 
 The layout also says whether the class has `repeated=True`, for a kernel that has to drop the message undecoded.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import types
 import typing
-from collections.abc import Callable, Mapping
+import zlib
+from collections.abc import Mapping
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
-from msgspec.msgpack import Ext
 
+from zactor.kernel.formats.matching import LayoutMismatch as LayoutMismatch
+from zactor.kernel.formats.matching import Mapper, VersionMatch, field_sources
+from zactor.kernel.formats.type_tables import FieldEntry, TypeEntry, TypeTable
 from zactor.message import UNSIGNED, Message, is_repeated
 from zactor.system.checksum import crc32c
-from zactor.values.classes import defaults_of
-from zactor.values.codec import Pack, encode, packed, packer
-from zactor.values.plain import Unkeepable
-from zactor.values.shapes import Bulk, Ref, fields_of, is_struct, names_of
+from zactor.values.classes import is_shipped
+from zactor.values.codec import Pack, encode, encoded, extension, packer
+from zactor.values.sent_changes import omitted_defaults
+from zactor.values.shapes import (
+    Bulk,
+    Ref,
+    bare,
+    byte_fields,
+    fields_of,
+    hints_of,
+    is_array_like,
+    is_array_type,
+    is_struct,
+)
+from zactor.values.type_descriptions import TypeDescription, describe_type
 
 LAYOUT_BYTES_MAX = 16 << 10
 """A longer layout is not sent. Only readers with the same version understand such a message."""
@@ -37,6 +53,10 @@ LAYOUT_BYTES_MAX = 16 << 10
 MARK = "#"
 """The sign between a wire name and the fingerprint of its layout."""
 
+TABLE_BYTES_MAX = 1 << 20
+"""The most bytes of a type table before it is compressed, since another process could send any bytes."""
+
+_TABLE_SIGN = "+"  # in a mark, before the checksum of the type table
 _UNREADABLE = "unreadable"
 _REPEATED = "repeated"
 
@@ -48,15 +68,14 @@ Node: TypeAlias = Any
 
 The last column has structs, by their encoding. Each field is a `_Field` as a list. For a message whose class has
 `repeated=True`, the outermost list ends with "repeated", which does not change the mark.
+
+A type table follows as compressed bytes in the outermost list, before "repeated". Only a struct or a union has room for
+it, so any other type becomes a union of one arm.
 """
 
-Mapper: TypeAlias = Callable[[Any], Any]
-
-_Enclosing: TypeAlias = dict[tuple[str, object], Mapper]
-"""The mappers of the structs around a value, by the writer's name of the class and the reader's class."""
-
 _STRUCTS = ("array", "object")
-_REPEATED_AT_END = encode(_REPEATED)  # each other layout of a message ends with a truth value or an empty list
+_REPEATED_AT_END = encode(_REPEATED)
+_decode_entries = msgspec.msgpack.Decoder(list[TypeEntry], ext_hook=extension).decode
 
 
 class _Field(NamedTuple):
@@ -66,19 +85,17 @@ class _Field(NamedTuple):
     is_needed: bool = False  # the field has no default
 
 
-class LayoutMismatch(Exception):
-    """A message of another version cannot be read. The text has the fields that each side knows."""
-
-
 class Reading(NamedTuple):
     """How to read another version: a function for the decoded value, and the order of the pieces of bulk."""
 
     map: Mapper | None
     blobs: tuple[int | None, ...]
+    problem: str = ""
+    """The likely cause, if the decoder refuses a value."""
 
 
 class Layout(NamedTuple):
-    """The layout of a type. `mark` is `#` and eight hex digits, and `text` is the encoded `Node`."""
+    """The layout of a type. `mark` is `#` with one or two checksums, and `text` is the encoded `Node`."""
 
     mark: str
     text: bytes
@@ -87,6 +104,15 @@ class Layout(NamedTuple):
     def is_repeated(self) -> bool:
         """Whether the sender's class of the message has `repeated=True`."""
         return self.text.endswith(_REPEATED_AT_END)
+
+    @property
+    def has_table(self) -> bool:
+        """Whether the layout has a type table beside the basic layout."""
+        return _TABLE_SIGN in self.mark
+
+    def extends(self, other: Layout) -> bool:
+        """Return whether the other layout is this one, with or without the type table."""
+        return self.mark.startswith(other.mark)
 
     def __str__(self) -> str:
         """As people write a message: `Count(minute, total)`."""
@@ -101,15 +127,31 @@ class Layout(NamedTuple):
 def layout_of(kind: Any) -> Layout:
     """The layout of a message, or of another type."""
     node = _node(kind, ())
-    if is_repeated(kind):
-        node = [*node, _REPEATED]
-    return Layout(f"{MARK}{crc32c(encode(_bare(node))):08x}", encode(node))
+    mark = f"{MARK}{crc32c(encode(_bare(node))):08x}"
+    ending = [_REPEATED] if is_repeated(kind) else []
+    if not is_shipped(kind) and any(map(_needs_table, _users_types(kind))):
+        table = encoded(_own_table(kind).entries)
+        holder = node if _sort(node) in (*_STRUCTS, "union") else ["union", [node]]
+        text = encode([*holder, zlib.compress(table), *ending])
+        if len(text) <= LAYOUT_BYTES_MAX and len(table) <= TABLE_BYTES_MAX:
+            return Layout(f"{mark}{_TABLE_SIGN}{crc32c(table):08x}", text)
+    return Layout(mark, encode([*node, *ending] if ending else node))
 
 
 @functools.lru_cache(maxsize=4096)
 def answer_layout(kind: type[Message[object]]) -> Layout | None:
-    """Return the layout of the answers to a message, or None if the answer contains no struct."""
-    return layout_of(kind.answer) if _has_fields(_node(kind.answer, ())) else None
+    """Return the layout of the answers to a message, or None if the answer has no fields and no members."""
+    if _has_fields(_node(kind.answer, ())):
+        return layout_of(kind.answer)
+    if any(each.fields or each.sort in ("enum", "flag") for each in _users_types(kind.answer)):
+        with contextlib.suppress(TypeError):  # older releases can read no layout for a type without a hash
+            return layout_of(kind.answer)
+    return None
+
+
+def basic_mark(mark: str) -> str:
+    """Return a mark without the checksum of the type table, as releases up to 0.7.0 have it."""
+    return mark.partition(_TABLE_SIGN)[0]
 
 
 def unreadable_layout(because: str) -> Layout:
@@ -134,6 +176,25 @@ def signed_and_packer(kind: Any) -> tuple[str, Pack | None]:
     return signed(kind), packer(kind)
 
 
+def _users_types(kind: Any) -> list[TypeDescription]:
+    """Return the types within a type, without zactor's own classes: those only grow at their ends."""
+    found = describe_type(kind).walk(lambda each: not is_shipped(each.kind))
+    return [each for each in found if not is_shipped(each.kind)]
+
+
+def _needs_table(described: TypeDescription) -> bool:
+    """Return whether the basic layout leaves out something about a type. The type's parts do not count."""
+    if described.sort == "any" or described.annotation is None or is_array_type(described.kind):
+        return False
+    if bare(described.annotation) is not described.kind:  # it is behind a wrapper
+        return True
+    if described.sort not in ("struct", "dataclass"):
+        return described.sort not in ("single", "union", "many", "tuple", "dict")
+    is_generic = any(field.type.annotation != hints_of(described.own)[field.attribute] for field in described.fields)
+    return is_generic or described.tag is not None or bool(omitted_defaults(described))
+
+
+# --- the basic layout
 def _sort(node: Node) -> object:
     """Return the sort of a compound type, such as "tuple", or None for a plain name."""
     return node[0] if isinstance(node, list) else None
@@ -192,302 +253,134 @@ def _node(annotation: Any, within: tuple[Any, ...]) -> Node:
         return getattr(kind, "__name__", None) or str(kind)
     if kind in within:
         return kind.__name__
-    needed = _needed(kind)
+    needed = {
+        each.name for each in describe_type(kind).fields if each.default is msgspec.NODEFAULT and not each.factory
+    }
     # In the order of `_Field`. Other releases read these lists, and durable actors store them: only add at the end.
     fields = [[name, _node(type_, (*within, kind)), was, name in needed] for name, type_, was in fields_of(kind)]
-    return ["array" if _is_array(kind) else "object", kind.__name__, fields]
+    return ["array" if is_array_like(kind) else "object", kind.__name__, fields]
 
 
-def _is_array(kind: Any) -> bool:
-    return issubclass(kind, msgspec.Struct) and bool(kind.__struct_config__.array_like)
+def _shown(node: Node) -> str:
+    if _sort(node) in _STRUCTS:
+        return f"{_class_name(node)}({', '.join(field.name for field in _fields(node))})"
+    return str(_without_table(node))
+
+
+def _without_table(node: Node) -> Node:
+    if _sort(node) != "union":
+        return node
+    arms = _parts(node)
+    return arms[0] if len(arms) == 1 else ["union", arms]
+
+
+def _add_node(table: TypeTable, node: Node, enclosing: dict[str, int]) -> int:
+    """Add the entries for a basic layout to a table, and return the index of the first."""
+    sort = _sort(node)
+    if sort is None and node in enclosing:
+        return enclosing[node]
+    index = len(table.entries)
+    if sort is None:
+        table.entries.append(TypeEntry("any" if node == "Any" else "single", str(node)))
+    elif sort in _STRUCTS:
+        entry = TypeEntry("struct", _class_name(node), is_positional=sort == "array")
+        table.entries.append(entry)
+        table.basic_classes.add(entry.name)
+        for name, part, was, is_needed in _fields(node):
+            entry.fields.append(
+                FieldEntry(name, _add_node(table, part, enclosing | {entry.name: index}), was, is_needed)
+            )
+    else:
+        entry = TypeEntry(str(sort), "")
+        table.entries.append(entry)
+        parts = [*_parts(node), "Any", "Any"][:2] if sort == "dict" else _parts(node)  # a `Counter` has only keys
+        entry.parts = [_add_node(table, part, enclosing) for part in parts]
+        names = [table.entries[part].name for part in entry.parts]
+        container = "list" if sort == "many" else sort
+        entry.name = " | ".join(names) if sort == "union" else f"{container}[{', '.join(names)}]"
+    return index
 
 
 # --- another version
 def misfit(writer: Layout, reader: Layout) -> str:
-    """Return why a reader with one layout cannot read messages of another layout, or ""."""
-    try:
-        _check(msgspec.msgpack.decode(writer.text), msgspec.msgpack.decode(reader.text))
-    except LayoutMismatch as problem:
-        return str(problem)
-    return ""
+    """Return why a reader with one layout can read no message of another layout, by the names of fields; or ""."""
+    match = _match(writer, reader)
+    return "" if match is None else match.field_refusal
 
 
-def _check(writer: Node, reader: Node) -> None:
-    if not (_has_fields(writer) and _has_fields(reader)) or _bare(writer) == _bare(reader):
-        return
-    if _sort(writer) in _STRUCTS and _sort(reader) in _STRUCTS:
-        written = _fields(writer)
-        for place, field in zip(_matched(writer, reader), _fields(reader), strict=True):
-            if place is not None:
-                _check(written[place].type, field.type)
-    elif _sort(writer) == _sort(reader):
-        sides = [_parts(writer), _parts(reader)]
-        if _sort(writer) == "union":  # a new arm such as None must not shift the others
-            sides = [list(filter(_has_fields, arms)) for arms in sides]
-        for each, other in zip(*sides, strict=False):
-            _check(each, other)
+def possible_misfits(writer: Layout, reader: Layout) -> list[str]:
+    """Return each reason for which a reader with one layout may refuse a message of another layout."""
+    match = _match(writer, reader)
+    return [] if match is None else list(dict.fromkeys(match.problems))
+
+
+def _match(writer: Layout, reader: Layout) -> VersionMatch | None:
+    """Compare two layouts. Return None if no difference can be known."""
+    if writer.text == reader.text:
+        return None
+    nodes = [msgspec.msgpack.decode(each.text) for each in (writer, reader)]
+    theirs, ours = map(_table_in, nodes)
+    return None if (theirs.is_basic or ours.is_basic) and _are_alike(*nodes) else VersionMatch(theirs, ours)
 
 
 @functools.lru_cache(maxsize=4096)
 def reading(kind: Any, layout: bytes) -> Reading:
     """Plan how to read values that were written with `layout` as values of `kind`. Raises `LayoutMismatch`."""
     try:
-        writer = msgspec.msgpack.decode(layout)
-        if _sort(writer) == _UNREADABLE:
-            _, because = writer
+        node = msgspec.msgpack.decode(layout)
+        if _sort(node) == _UNREADABLE:
+            _, because = node
             raise LayoutMismatch(because)
-        return Reading(_plan(writer, kind, {}), _blobs(writer, kind))
+        theirs = _table_in(node)
+        own_node = _node(kind, ())
+        if theirs.is_basic and _are_alike(node, own_node):
+            return Reading(None, ())
+        ours = _own_table(kind)
+        ours.basic_classes = _table_in(own_node).basic_classes
+        match = VersionMatch(theirs, ours)
+        if match.refusal:
+            raise LayoutMismatch(match.refusal)
+        return Reading(match.mapper, _blobs(theirs, ours), ". ".join(list(dict.fromkeys(match.problems))[:3]))
     except LayoutMismatch:
         raise
     except Exception as problem:
         raise LayoutMismatch(f"the description of the message's fields is damaged: {problem}") from None
 
 
-def _shown(node: Node) -> str:
-    if _sort(node) in _STRUCTS:
-        return f"{_class_name(node)}({', '.join(field.name for field in _fields(node))})"
-    return str(node)
+def _are_alike(one: Node, other: Node) -> bool:
+    return bool(_bare(_without_table(one)) == _bare(_without_table(other)))
 
 
-def _blobs(writer: Node, kind: Any) -> tuple[int | None, ...]:
-    """Return, for each `Bulk` field of `kind`, the index among the writer's pieces of bulk."""
-    if _sort(writer) != "array" or not is_struct(kind):
+def _own_table(kind: Any) -> TypeTable:
+    table = TypeTable()
+    table.add(describe_type(kind))
+    return table
+
+
+def _table_in(node: Node) -> TypeTable:
+    """Return the type table in a decoded layout. Without one, make a table of the basic layout."""
+    basic = TypeTable(is_basic=True)
+    _add_node(basic, node, {})
+    for part in node if isinstance(node, list) else ():
+        if isinstance(part, bytes):
+            entries = _decode_entries(zlib.decompressobj().decompress(part, TABLE_BYTES_MAX))
+            return TypeTable(entries, basic_classes=basic.basic_classes)
+    return basic
+
+
+def _blobs(writer: TypeTable, reader: TypeTable) -> tuple[int | None, ...]:
+    """Return, for each `Bulk` field of the reader, the index among the writer's pieces of bulk."""
+    theirs = writer.entries[0]
+    ours = reader.entries[0]
+    if not (theirs.sort == ours.sort == "struct" and byte_fields(reader.descriptions[0].own)):
         return ()
-    written = _fields(writer)
-    theirs = [field.name for field in written if field.type == "Bulk"]
-    places = _matched(writer, _node(kind, ()))
+    pieces = [index for index, field in enumerate(theirs.fields) if writer.entries[field.type].name == "Bulk"]
+    sources = field_sources(theirs, ours, may_go_by_place=True)
     found = []
-    for place, (_, type_, _was) in zip(places, fields_of(kind), strict=True):
-        if type_ == Bulk:
-            name = None if place is None else written[place].name
-            found.append(theirs.index(name) if name in theirs else None)
+    for index, field in enumerate(ours.fields):
+        is_bulk = reader.entries[field.type].name == "Bulk"
+        if index in sources and is_bulk != (sources[index] in pieces):
+            raise LayoutMismatch(f"{ours.name}.{field.name} is Bulk on only one side; add a field with another name")
+        if is_bulk:
+            found.append(pieces.index(sources[index]) if index in sources else None)
     return tuple(found)
-
-
-def _matched(writer: Node, reader: Node) -> list[int | None]:
-    """Return, for each field of the reader, the index among the writer's fields, or None. Raises `LayoutMismatch`."""
-    written = _fields(writer)
-    theirs = {field.name: place for place, field in enumerate(written)}
-    renamed = {field.was: place for place, field in enumerate(written) if field.was}  # the writer may be the newer side
-    places: list[int | None] = []
-    unknown = []  # fields of the reader that may be one of the writer's
-    missed = []
-    for name, _, was, is_needed in _fields(reader):
-        place = theirs.get(name)
-        if place is None and was:
-            place = theirs.get(was)
-        if place is None:
-            place = renamed.get(name)
-        if place is None and was is None:
-            unknown.append(name)
-        if place is None and is_needed:
-            missed.append(name)
-        places.append(place)
-    left = [field.name for place, field in enumerate(written) if place not in places and field.was != ""]
-    if unknown and left:
-        hint = f'say which of them was which: {unknown[0]} = field(was="{left[0]}"), or was="" for a new one'
-        raise LayoutMismatch(
-            f"{_shown(writer)} was sent, but the receiver's class is {_shown(reader)}. The fields differ, "
-            f"and one may have been renamed, so {hint}"
-        )
-    if missed:
-        raise LayoutMismatch(
-            f"{_shown(writer)} was sent without the field {missed[0]}, but the receiver's class {_shown(reader)} "
-            "requires that field; give the field a default"
-        )
-    return places
-
-
-def _plan(writer: Node, kind: Any, within: _Enclosing) -> Mapper | None:
-    """Return a function that rearranges a decoded value of the writer's type for `kind`; None if none is needed."""
-    while typing.get_origin(kind) is typing.Annotated:
-        kind = typing.get_args(kind)[0]
-    reader = _node(kind, ())
-    if _bare(writer) == _bare(reader):
-        return None
-    origin = typing.get_origin(kind)
-    arguments = typing.get_args(kind)
-    sort = _sort(writer)
-    if origin in (typing.Union, types.UnionType) or sort == "union":
-        return _plan_union(writer, arguments if origin in (typing.Union, types.UnionType) else (kind,), within)
-    own = origin or kind
-    if sort is None:  # a struct within itself is only named
-        return within.get((writer, own))
-    if sort in _STRUCTS:
-        return _plan_struct(writer, own, within) if is_struct(own) else None
-    if sort == "tuple":
-        parts = _parts(writer)
-        plans: list[Mapper | None] = []
-        if _sort(reader) == "many":
-            plans = [_plan_or_positions(each, arguments[0], within) for each in parts]
-        elif origin is tuple and len(parts) == len(arguments):
-            plans = [_plan(each, type_, within) for each, type_ in zip(parts, arguments, strict=True)]
-        return _each(plans) if any(plans) else None
-    if sort == "dict" and arguments:
-        return _plan_dict(writer, arguments, within)
-    if sort == "many" and arguments and (plan := _plan(writer[-1], arguments[0], within)):
-        return lambda value: value if isinstance(value, Ext) else tuple(map(plan, value))
-    return None
-
-
-def _plan_or_positions(writer: Node, kind: Any, within: _Enclosing) -> Mapper | None:
-    """Do as `_plan`, but leave a value as it is if its fields cannot be matched by name.
-
-    Up to 0.6.0, the keys of a dict and a tuple that became a list went by position, so these are never refused.
-    Appended fields are left to the decoder, too, because the encoded form of a default may be no valid key.
-    """
-    if _only_appends(writer, _node(kind, ())):
-        return None
-    try:
-        return _plan(writer, kind, within)
-    except LayoutMismatch:
-        return None
-
-
-def _only_appends(writer: Node, reader: Node) -> bool:
-    """Return whether two types are equal, except for further fields at the ends of the reader's structs."""
-    if _sort(writer) is None or _sort(writer) != _sort(reader):
-        return bool(writer == reader)
-    if _sort(writer) not in _STRUCTS:
-        return len(_parts(writer)) == len(_parts(reader)) and all(map(_only_appends, _parts(writer), _parts(reader)))
-    return len(_fields(writer)) <= len(_fields(reader)) and all(
-        theirs.name == ours.name and _only_appends(theirs.type, ours.type)
-        for theirs, ours in zip(_fields(writer), _fields(reader), strict=False)
-    )
-
-
-def _each(plans: list[Mapper | None]) -> Mapper:
-    def mapped(value: Any) -> Any:
-        if isinstance(value, Ext):
-            return value
-        return tuple(each if plan is None else plan(each) for plan, each in zip(plans, value, strict=False))
-
-    return mapped
-
-
-def _plan_dict(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> Mapper | None:
-    """Plan the keys and the values of a dict. Mappers return arrays as tuples, so that these can be keys."""
-    parts = _parts(writer)
-    if not parts:
-        return None
-    names_own_fields = _sort(parts[0]) == "object"
-    key_plan = None if names_own_fields else _plan_or_positions(parts[0], kinds[0], within)
-    has_value_types = len(parts) == len(kinds) == 2  # a `Counter` names only the type of its keys
-    value_plan = _plan(parts[1], kinds[1], within) if has_value_types else None
-    if key_plan is None and value_plan is None:
-        return None
-    map_item = _each([key_plan, value_plan])
-    return lambda value: value if isinstance(value, Ext) else dict(map(map_item, value.items()))
-
-
-def _plan_union(writer: Node, kinds: tuple[object, ...], within: _Enclosing) -> Mapper | None:
-    """Plan a union. A value does not name its arm, so at most one arm of a changed union may contain structs."""
-    arms = _parts(writer) if _sort(writer) == "union" else [writer]
-    if "Any" in arms and Any in kinds:  # a struct travels in the stored form there, so a map is a plain dict
-        return None
-    theirs = [arm for arm in arms if _has_fields(arm)]
-    ours = [kind for kind in kinds if _has_fields(_node(kind, ()))]
-    if not theirs and len(ours) > 1:
-        return _plan_recursive_arms(writer, ours, within)
-    if not theirs and ours:  # an arm may name an enclosing struct
-        theirs = [arm for arm in arms if _plan(arm, ours[0], within)]
-    if not theirs or not ours:
-        return None
-    if len(theirs) > 1 or len(ours) > 1:
-        if sorted(repr(_bare(each)) for each in theirs) == sorted(repr(_bare(_node(kind, ()))) for kind in ours):
-            return None
-        raise LayoutMismatch(
-            "a type in a union differs between sender and receiver, and the receiver cannot tell which of the union's "
-            "types was sent"
-        )
-    plan = _plan(theirs[0], ours[0], within)
-    if plan is None:
-        return None
-    # A value of another form belongs to another arm, as a list does in `Address | list[str]`.
-    form = dict if _is_map(ours[0]) else (list, tuple)
-    return lambda value: plan(value) if isinstance(value, form) else value
-
-
-def _plan_recursive_arms(writer: Node, kinds: list[object], within: _Enclosing) -> Mapper | None:
-    """Plan a union such as `Tree | dict[str, Tree]` within `Tree`. The form of a value tells its arm."""
-    plans: dict[bool, Mapper] = {}  # by whether the arm is a map
-    for kind in kinds:
-        if plan := _plan_union(writer, (kind,), within):
-            if _is_map(kind) in plans:  # the values of such a union name their own fields
-                return None
-            plans[_is_map(kind)] = plan
-
-    def mapped(value: Any) -> Any:
-        plan = plans.get(isinstance(value, dict))
-        return value if plan is None else plan(value)
-
-    return mapped if plans else None
-
-
-def _is_map(kind: object) -> bool:
-    """Return whether a type is encoded as a map, and not as an array."""
-    return _sort(_node(kind, ())) in ("object", "dict")
-
-
-def _plan_struct(writer: Node, kind: Any, within: _Enclosing) -> Mapper:
-    is_array = _sort(writer) == "array"
-    if is_array != _is_array(kind):
-        raise LayoutMismatch(
-            f"{_class_name(writer)} was written as an {_sort(writer)} by the sender, but the receiver's class uses "
-            "a different encoding; both classes must be encoded as arrays, or both as objects"
-        )
-    if getattr(getattr(kind, "__struct_config__", None), "tag", None) is not None:
-        raise LayoutMismatch(
-            f"{_class_name(writer)} has a tag (msgspec's option `tag`), so sender and receiver must define this class "
-            "in the same way, but their definitions differ"
-        )
-    written = _fields(writer)
-    places = _matched(writer, _node(kind, ()))
-    fields = fields_of(kind)
-    defaults = _defaults(kind)
-    plans: list[Mapper | None] = []  # filled below, since the plan of a field may need `mapped` itself
-    names = [field.name for field in written]
-
-    def mapped(value: Any) -> Any:
-        if isinstance(value, Ext):  # it names its own fields
-            return value
-        found = []
-        for place, plan, (name, type_, _) in zip(places, plans, fields, strict=True):
-            if place is None or (names[place] not in value if isinstance(value, dict) else place >= len(value)):
-                found.append(_packed_default(defaults[name](), type_))
-            else:
-                each = value[names[place] if isinstance(value, dict) else place]
-                found.append(each if plan is None else plan(each))
-        if is_array:
-            return tuple(found)
-        return {name: each for (name, _, _), each in zip(fields, found, strict=True) if each is not msgspec.UNSET}
-
-    within = within | {(_class_name(writer), kind): mapped}
-    for place, (_, type_, _) in zip(places, fields, strict=True):
-        plans.append(None if place is None else _plan(written[place].type, type_, within))
-    return mapped
-
-
-def _packed_default(default: object, kind: Any) -> object:
-    """Prepare a default as a sender would, so that it keeps its class. Where a sender would refuse, leave it plain."""
-    try:
-        return packed(default, kind)
-    except Unkeepable:
-        return default
-
-
-def _needed(kind: Any) -> set[str]:
-    """The fields that have no default."""
-    if not issubclass(kind, msgspec.Struct):
-        return {name for name, _, _ in fields_of(kind)} - _defaults(kind).keys()
-    names = kind.__struct_encode_fields__
-    defaults = kind.__struct_defaults__
-    with_one = zip(names[len(names) - len(defaults) :], defaults, strict=True)
-    return set(names) - {name for name, default in with_one if default is not msgspec.NODEFAULT}
-
-
-@functools.lru_cache(maxsize=4096)
-def _defaults(kind: Any) -> dict[str, Callable[[], object]]:
-    """Return the functions that make the defaults of a struct, by the wire names of the fields."""
-    defaults = defaults_of(kind)
-    return {name: functools.partial(defaults[own], {}) for own, name in names_of(kind) if own in defaults}

@@ -122,6 +122,8 @@ class Taken(Message[None], wire="$taken"):
 class Layouts(Message[dict[str, bytes]], wire="$layouts"):
     """Asks a kernel for the fields of the nodes' messages."""
 
+    has_answers: bool = False
+
 
 class IsDurable(Message[None], wire="$durable", idempotent=True):
     """Asks a kernel whether the target is a durable actor. `Unhandled` means no."""

@@ -75,7 +75,7 @@ def without_revived(
 
 def _revived(processes: list[Process]) -> list[str]:
     from zactor.topology.instances import kinds_in
-    from zactor.values.dropped_fields import exists
+    from zactor.values.droppable_fields import exists
 
     instances = _dropping(processes)
     kinds_in(processes, [each.name for each in instances])

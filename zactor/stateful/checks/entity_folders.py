@@ -26,7 +26,7 @@ from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance, Topology
 from zactor.topology.statekinds import stored_shards
 from zactor.upgrades.state_checks import SaveVerdict
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 
 
 def check_stored_state(home: Home, topology: Topology, consent: Consent, say: Callable[[str], None]) -> None:
@@ -105,7 +105,7 @@ def objection_in_folders(home: Home, topology: Topology, instance: Instance, not
         return ""
     try:
         with within(environment_of(topology, instance)):
-            return objection_of_folders(instance, folders, notes, opens_keyless=dropped_fields.is_counting())
+            return objection_of_folders(instance, folders, notes, opens_keyless=droppable_fields.is_counting())
     except (Corrupt, OSError):  # the launcher checks the folders next, and names the choices
         return ""
 

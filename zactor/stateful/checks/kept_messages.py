@@ -20,12 +20,12 @@ from zactor.errors import Failure, Unhandled
 from zactor.home.folders import Home
 from zactor.kernel.formats.layouts import MARK
 from zactor.stateful.durable.entries import IDEMPOTENT, LAYOUT
-from zactor.stateful.durable.kept_shapes import SHAPES_MARK
+from zactor.stateful.durable.kept_conversion import SHAPES_SIGN
 from zactor.stateful.durable.kept_values import (
     FAILURE,
     KeptCheck,
     KeptValue,
-    changed_marks,
+    changed_shapes_ids,
     kept_in,
     kept_value,
     shapes_in,
@@ -33,7 +33,7 @@ from zactor.stateful.durable.kept_values import (
 from zactor.stateful.durable.messages import ReadKept
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.client import shard_addresses
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 
 LOOK_S = 0.1
 LOOKS_MAX = 20
@@ -49,7 +49,7 @@ STALLED_S = 5.0
 
 Ask: TypeAlias = Callable[[str, Any], Awaitable[Any]]
 
-_SHAPES_ROWS = rows.OWN + (LAYOUT + SHAPES_MARK).encode()
+_SHAPES_ROWS = rows.OWN + (LAYOUT + SHAPES_SIGN).encode()
 _ANSWER_ROWS = rows.OWN + IDEMPOTENT.encode()
 
 
@@ -61,8 +61,8 @@ async def objection(ask: Ask, node: str, *, has_shards: bool) -> str:
             shapes = (await ask(address, ReadKept())).shapes
         except Unhandled:  # a process of the version before, which keeps no shapes
             continue
-        marks = (*changed_marks(shapes), FAILURE)
-        if not dropped_fields.is_counting():
+        marks = (*changed_shapes_ids(shapes), FAILURE)
+        if not droppable_fields.is_counting():
             async for values in _pages(ask, address, marks):
                 check.add(values, shapes)
             continue
@@ -103,7 +103,7 @@ class KeptRows:
         for row, value in found:
             if row.startswith(_SHAPES_ROWS):
                 shapes = shapes_in(rows.own_entries([(row, value)]))
-                self.changed |= {mark: shapes[mark] for mark in changed_marks(shapes)}
+                self.changed |= {mark: shapes[mark] for mark in changed_shapes_ids(shapes)}
             elif row.startswith(_ANSWER_ROWS):
                 self._answers[row] = value
             elif row.startswith(rows.OUTBOX) and self.changed:

@@ -45,7 +45,7 @@ from zactor.stateful.entities.messages import CountShard, ListShared, NoSuchEnti
 from zactor.stateful.entities.shard_files import shard_files
 from zactor.stateful.entities.store import ENTITY
 from zactor.topology.model import Instance
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 from zactor.values.text import one_line
 
 BATCH_COUNT = 1000
@@ -76,7 +76,7 @@ class EntityTrial:
         self._version = kind._durability.version
         self._outdated = outdated
         self.doubted = {name: each for name, each in shared.items() if is_in_doubt(each, kind.__name__, self._version)}
-        if dropped_fields.is_counting():  # only in the check of a return
+        if droppable_fields.is_counting():  # only in the check of a return
             self.doubted |= {name: each for name, each in shared.items() if has_unhandled_message(each, kind)}
         if hasattr(kind, "_declare_handlers"):  # `waiting_runs.py` tries all else that a run has
             self.doubted = {name: each for name, each in self.doubted.items() if is_feed_in_doubt(each)}
@@ -140,7 +140,7 @@ class EntityTrial:
         least = "at least " if self._passed_over else ""
         share = f"{least}{self._failed:,} of its {max(stored, self._failed):,} entities"
         text = f"the code of {node} cannot load the stored state of {address} ({share} fail): {because}"
-        if dropped_fields.is_counting():  # the operator of a return has to learn of all that stands in the way
+        if droppable_fields.is_counting():  # the operator of a return has to learn of all that stands in the way
             for other_key, why in others:
                 text += f"\n  {one_line(f'{node}:{other_key}')}: {'the same' if why == because else why}"
             return text + hint_for_timers(node, "\n".join(self._failures.values()))

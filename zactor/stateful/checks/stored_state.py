@@ -37,7 +37,7 @@ from zactor.stateful.workflows.history import HEADER
 from zactor.stateful.workflows.workflow import Workflow
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 from zactor.values.codec import decode_any
 from zactor.values.text import one_line
 
@@ -103,7 +103,7 @@ def warnings_of(instance: Instance, copies: Mapping[str, bytes]) -> list[str]:
     for key in sorted(copies):
         entries = read_copy(copies[key])
         because = warning_of_orphan(kind, entries)
-        if not because and not dropped_fields.is_counting():  # in a return, an unused attribute is one of newer code
+        if not because and not droppable_fields.is_counting():  # in a return, an unused attribute is one of newer code
             because = warning_of_rename(kind, entries)
         if because:
             address = one_line(f"{name}:{key}") if key else name
@@ -136,7 +136,7 @@ def refusals_of(instance: Instance, copies: dict[str, bytes]) -> dict[str, str]:
             _restore(cell, key, read_copy(copies[key]))
         except Refused as problem:
             refusals[key] = str(problem)
-        dropped_fields.count(f"entities of {name}" if key else f"the state of {name}", key)
+        droppable_fields.count(f"entities of {name}" if key else f"the state of {name}", key)
     return refusals
 
 
@@ -164,7 +164,7 @@ def _restore(cell: Cell, key: str, entries: Entries) -> None:
 
 def _check_timers(cell: Cell, entries: Entries) -> None:
     """In a return, raise `Refused` for a timer that the earlier code has no handler for, and would park."""
-    if not dropped_fields.is_counting():
+    if not droppable_fields.is_counting():
         return
     for timer in timers_in(entries).values():
         wire = entries.opaque(timer.kept).name

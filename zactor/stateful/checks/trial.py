@@ -29,7 +29,7 @@ from zactor.stateful.durable.client import copy_of
 from zactor.topology.instances import kinds_in, workflows_in
 from zactor.topology.model import Instance, Topology
 from zactor.upgrades.state_checks import ReturnVerdict
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 from zactor.values.phrases import counted
 
 SHARD_S = 5.0
@@ -292,7 +292,7 @@ def try_return(
     """Try the code in view on the state of these instances, in a throwaway process. See `StateChecks`.
 
     These are the checks of a deploy, with three differences. A field that the earlier class lacks is counted, and not
-    refused (`zactor.values.dropped_fields`). A timer must have its handler. And all nodes are tried, so that the
+    refused (`zactor.values.droppable_fields`). A timer must have its handler. And all nodes are tried, so that the
     operator learns everything at once.
     """
     return apart(_tried_return, home, topology, names, timeout_s, answering)
@@ -307,7 +307,7 @@ def _tried_return(
         by_state[each.node if each.sharding else each.name] = each
     instances = list(by_state.values())
     verdict = ReturnVerdict()
-    with dropped_fields.counting() as counts:
+    with droppable_fields.counting() as counts:
         if answering is None:
             objections = [each for one in instances for each in _in_folders(home, topology, one, verdict)]
         else:

@@ -18,7 +18,7 @@ from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.versions import read_answer, read_body, read_message
 from zactor.message import BUILT_IN, Message, Opaque
 from zactor.stateful.durable.entries import Entries, Kept
-from zactor.stateful.durable.kept_shapes import SHAPES_MARK, Form, KeptType, kept_type, type_of_kept
+from zactor.stateful.durable.kept_conversion import SHAPES_SIGN, Form, KeptType, kept_type, type_of_kept
 from zactor.stateful.durable.stored_errors import classes_of_failure, error_from, stored_error
 from zactor.values.classes import attributes_in, without_imports
 from zactor.values.text import readable
@@ -106,7 +106,7 @@ def _wrapped_kept(entries: Entries, kept: Kept, form: Form, kind: type) -> Wrapp
     """Wrap a message or an answer that was just encoded. `kind` is the class of the message."""
     value = wrapped(entries.as_written(kept))
     kept_kind, body = kept
-    if SHAPES_MARK in kept_kind:
+    if SHAPES_SIGN in kept_kind:
         value.__dict__["own_type"] = type_of_kept(form, kind, body)
     return value
 

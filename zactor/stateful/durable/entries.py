@@ -9,6 +9,7 @@ A new sort also needs its rule in `../entities/rows.py`, which moves entries whe
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple, TypeAlias
@@ -19,14 +20,15 @@ from zactor.errors import TooLarge
 from zactor.kernel.envelopes import shown_name_of_encoded
 from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, layout_of, unreadable_layout
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
-from zactor.stateful.durable.kept_shapes import (
-    SHAPES_MARK,
+from zactor.stateful.durable.kept_conversion import (
+    SHAPES_SIGN,
     KeptType,
     MessageIsGone,
     converted,
     has_changed,
+    present_layout,
     present_wire,
-    shapes_mark_in,
+    shapes_id_in,
     type_of_kept,
 )
 from zactor.values.changes import Shapes, decode_shapes, shapes_of
@@ -38,7 +40,7 @@ ATTRIBUTES = "a"
 ROW = "r"  # with table and row: row key and value
 RNG = "z"  # a seed, and the number of messages that have drawn from it
 TIMER = "t"  # with its number: when it is due, its span, its message
-LAYOUT = "l"  # with the kind of a message; or with the mark of its shapes, see `kept_shapes.py`
+LAYOUT = "l"  # with the kind of a message; or with the id of its shapes, see `kept_conversion.py`
 SHAPES = LAYOUT + "$shapes"  # of the classes in attributes and rows; zactor 0.1.0 takes it for a layout
 DELETED = LAYOUT + "$deleted"  # the defaults that a handler has deleted; older versions keep it as a layout
 RUN_SHAPES = LAYOUT + "$run"  # of the classes in the values of a run, see `zactor.stateful.workflows.run_values`
@@ -72,7 +74,7 @@ Changes: TypeAlias = dict[str, Any]
 """New values, by the names of the entries. None removes an entry."""
 
 Kept: TypeAlias = tuple[str, bytes]
-"""A message or an answer as (kind, body). The kind is the wire name with the marks of the layout and of the shapes."""
+"""A message or an answer as (kind, body). The kind is the wire name with the layout's mark and the shapes id."""
 
 KeptAnswer: TypeAlias = Kept | tuple[str, str, str]
 """The stored result of an ask: a value, or the wire name, text and detail of a failure."""
@@ -160,7 +162,7 @@ class Entries:
         """Encode the message of a timer, and note the classes: a start reads the timers only if a class has changed."""
         kept = self.message(message)
         kind, body = kept
-        if SHAPES_MARK in kind and (kept_type := type_of_kept("message", message.__class__, body)) is not None:
+        if SHAPES_SIGN in kind and (kept_type := type_of_kept("message", message.__class__, body)) is not None:
             self.timer_classes |= kept_type.classes
         return kept
 
@@ -178,6 +180,16 @@ class Entries:
             layout = Layout(MARK, layout_of(kind.answer).text)
         return self._kind("", layout, kept_type), body
 
+    def settled_answer(self, kind: type[Message[object]], kept: Kept) -> Kept:
+        """Return an answer encoded anew, if a new field has got a value that the next read might not repeat."""
+        shapes = self.shapes_of_kept(kept)
+        _, body = kept
+        if shapes is not None and has_changed(shapes):
+            with contextlib.suppress(ValueError, TypeError, TooLarge):  # `opaque` reports a misfit
+                new = converted("", body, shapes)
+                return self.answer(kind, new.value) if new.has_run_factory else kept
+        return kept
+
     def shapes(self) -> Shapes | None:
         """Return the shapes of the classes in the entries; None for a state of zactor 0.1.0."""
         return decode_shapes(self.values[SHAPES]) if SHAPES in self.values else None
@@ -192,24 +204,24 @@ class Entries:
         """Return the kind of a value to be kept, and store the layout and shapes that the kind names."""
         if layout is None:
             return wire
-        kind = wire + layout.mark if kept_type is None else wire + layout.mark + kept_type.mark
+        kind = wire + layout.mark if kept_type is None else wire + layout.mark + kept_type.shapes_id
         if LAYOUT + kind not in self.values:
             self.put(LAYOUT + kind, layout.text)
             if kept_type is not None:
-                self.put(LAYOUT + kept_type.mark, kept_type.content)
+                self.put(LAYOUT + kept_type.shapes_id, kept_type.content)
         return kind
 
     def shapes_of_kept(self, kept: Kept) -> bytes | None:
         """Return the encoded shapes of a kept value, or None if the value has no classes of the user."""
         kind, _ = kept
-        mark = shapes_mark_in(kind)
-        return self.values.get(LAYOUT + mark) if mark else None
+        shapes_id = shapes_id_in(kind)
+        return self.values.get(LAYOUT + shapes_id) if shapes_id else None
 
     def as_written(self, kept: Kept) -> Opaque:
         """Return a kept value unchanged, with the layout of the code that wrote the value."""
         kind, body = kept
         wire, sign, marks = kind.partition(MARK)
-        mark, _, _ = marks.partition(SHAPES_MARK)
+        mark, _, _ = marks.partition(SHAPES_SIGN)
         layout = Layout(sign + mark, self.values[LAYOUT + kind]) if mark else None
         return Opaque(name=wire, body=Raw(body), layout=layout)
 
@@ -217,9 +229,14 @@ class Entries:
         """Return a kept value, fitted to the present classes. A misfit gets a layout that each reader refuses."""
         written = self.as_written(kept)
         kind, body = kept
-        shapes = self.shapes_of_kept(kept) if SHAPES_MARK in kind else None
-        if shapes is None or not has_changed(shapes):
+        shapes = self.shapes_of_kept(kept) if SHAPES_SIGN in kind else None
+        if shapes is None:
             return written
+        if not has_changed(shapes):
+            if written.layout is not None and written.layout.has_table:
+                return written
+            # An older release has stored no type table, and the receiver may have other classes than this process.
+            return Opaque(name=written.name, body=written.body, layout=present_layout(shapes) or written.layout)
         try:
             new = converted(written.name, body, shapes)
         except MessageIsGone:
@@ -239,8 +256,8 @@ def _body_of(what: str, value: object) -> bytes:
 
 def entries_of_kind(kind: str) -> list[str]:
     """Return the names of the entries that the kind of a kept value needs."""
-    mark = shapes_mark_in(kind)
-    return [LAYOUT + kind, LAYOUT + mark] if mark else [LAYOUT + kind]
+    shapes_id = shapes_id_in(kind)
+    return [LAYOUT + kind, LAYOUT + shapes_id] if shapes_id else [LAYOUT + kind]
 
 
 @functools.lru_cache(maxsize=1024)

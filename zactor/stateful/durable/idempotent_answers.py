@@ -95,6 +95,12 @@ class IdempotentAnswers:
         if self._by_entity is not None:
             self._by_entity.setdefault(_entity_in(name), set()).add(name)
 
+    def replace_answer(self, name: str, answer: KeptAnswer) -> None:
+        """Give an entry another form of its answer."""
+        entry = IdempotentAnswer(*self._entries.values[IDEMPOTENT + name])
+        self._entries.put(IDEMPOTENT + name, tuple(entry._replace(answer=answer)))
+        self._size += answer_size(answer) - answer_size(entry.answer)
+
     def _drop(self, name: str) -> None:
         entry = self._entries.values.get(IDEMPOTENT + name)
         if entry is None:

@@ -17,8 +17,8 @@ import msgspec
 from zactor.errors import Failure, plugin_name
 from zactor.kernel.formats.layouts import MARK
 from zactor.stateful.durable.entries import IDEMPOTENT, LAYOUT, OUTGOING
-from zactor.stateful.durable.kept_shapes import SHAPES_MARK, converted, has_changed, shapes_mark_in
-from zactor.values import dropped_fields
+from zactor.stateful.durable.kept_conversion import SHAPES_SIGN, converted, has_changed, shapes_id_in
+from zactor.values import droppable_fields
 from zactor.values.phrases import counted
 
 FAILURE = "!"
@@ -36,11 +36,11 @@ class KeptValue(msgspec.Struct, array_like=True, frozen=True):
 
 def shapes_in(values: Mapping[str, Any]) -> dict[str, bytes]:
     """Return the shapes of kept values among some entries, by mark."""
-    prefix = LAYOUT + SHAPES_MARK
+    prefix = LAYOUT + SHAPES_SIGN
     return {name[1:]: content for name, content in values.items() if name.startswith(prefix)}
 
 
-def changed_marks(shapes: Mapping[str, bytes]) -> list[str]:
+def changed_shapes_ids(shapes: Mapping[str, bytes]) -> list[str]:
     """Return the marks of the shapes that the code does not have any more."""
     return [mark for mark, content in shapes.items() if has_changed(content)]
 
@@ -51,7 +51,7 @@ def kept_value(receiver: str, kept: Any) -> KeptValue:
         wire, *_ = kept
         return KeptValue("", FAILURE, wire, b"")
     kind, body = kept
-    return KeptValue(receiver, shapes_mark_in(kind), kind, body)
+    return KeptValue(receiver, shapes_id_in(kind), kind, body)
 
 
 def kept_in(values: Mapping[str, Any], marks: Collection[str], now_ns: int) -> Iterator[tuple[str, KeptValue]]:
@@ -97,7 +97,7 @@ class KeptCheck:
         except ValueError as problem:
             return str(problem) or type(problem).__name__
         finally:
-            dropped_fields.count(f"kept messages of {self._node}", object())
+            droppable_fields.count(f"kept messages of {self._node}", object())
         return ""
 
     def objection(self) -> str:
@@ -116,7 +116,7 @@ def objection_to_entries(node: str, values: Mapping[str, Any], now_ns: int) -> s
     """Return why the code cannot read an actor's message in an outbox, or an answer for an idempotency key; or ""."""
     check = KeptCheck(node)
     shapes = shapes_in(values)
-    if marks := changed_marks(shapes):
+    if marks := changed_shapes_ids(shapes):
         check.add((each for _, each in kept_in(values, marks, now_ns)), shapes)
     return check.objection()
 

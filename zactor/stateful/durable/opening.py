@@ -16,7 +16,7 @@ from zactor.actor import Handler
 from zactor.kernel.versions import read_body
 from zactor.message import encode
 from zactor.stateful.durable.entries import ATTRIBUTES, ROW, SHAPES, Entries, Kept, name_of
-from zactor.stateful.durable.kept_shapes import converted
+from zactor.stateful.durable.kept_conversion import converted
 from zactor.stateful.durable.timers import replace_message, timers_in
 from zactor.table import Row, Table, table_by_keys, table_of
 from zactor.values.changes import Migration, Shapes, are_current, check_members, enums_in, shapes_of
@@ -110,7 +110,8 @@ class OpenedState:
             message = read_body(handler.message, written)
         except Exception:
             return None
-        check_members(message, shapes)
+        if written.layout is None or not written.layout.has_table:  # else the members were matched by name
+            check_members(message, shapes)
         return message
 
     def _table(self, number: int) -> Table[Any, Any]:

@@ -24,7 +24,7 @@ from zactor.kernel.cell import Mail, Published, sender_name
 from zactor.kernel.formats.wire import FIRST, TOLD
 from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.tap import digest_of
-from zactor.message import detached
+from zactor.message import Message, detached
 from zactor.stateful.durable.client_sessions import ClientSessions
 from zactor.stateful.durable.context import NoRoom, Outcome, kept_failure, kept_outcome
 from zactor.stateful.durable.continuity import ACKNOWLEDGED
@@ -268,7 +268,7 @@ class Receiving:
         now_ns = self._kernel.hlc & WALL_MASK
         first = answers.find(entry_name, now_ns)
         if first is not None and fingerprint and fingerprint == first.request:
-            return self._answer_again(first)
+            return self._answer_again(entry_name, first, message)
         try:
             hashed = message_hash(message)
         except Unkeepable as problem:
@@ -276,7 +276,7 @@ class Receiving:
             return _failed(quoting(problem, Unhandled(f"{store.node} cannot keep {what}: {problem}")))
         if first is not None:
             if store.recorded(hashed == first.message):  # a replay has no secrets to compare
-                return self._answer_again(first)
+                return self._answer_again(entry_name, first, message)
             reused = f"{store.node} got this idempotency key with another message: use a new one"
             return _failed(IdempotencyKeyReused(reused))
         if because := answers.objection(now_ns):
@@ -288,10 +288,16 @@ class Receiving:
             self._shell.must_write = True  # also if the handler has changed nothing: its answer has to stay the same
         return value, kept, error
 
-    def _answer_again(self, first: IdempotentAnswer) -> Outcome:
+    def _answer_again(self, entry_name: str, first: IdempotentAnswer, message: Message[object]) -> Outcome:
         self._store.note("answered_again")
-        value, error = kept_outcome(self._shell.entries, first.answer)
-        return value, first.answer, error
+        kept = first.answer
+        if len(kept) == 2:
+            kept = self._shell.entries.settled_answer(message.__class__, kept)
+        if kept is not first.answer:
+            self.inbox.idempotent.replace_answer(entry_name, kept)
+            self._shell.must_write = True
+        value, error = kept_outcome(self._shell.entries, kept)
+        return value, kept, error
 
     # --- from durable actors
     def _told(self, request: DurableRequest, numbering: Numbering) -> Reply:

@@ -27,7 +27,7 @@ from zactor.kernel.cell import Cell, sender_name
 from zactor.message import BUILT_IN, Message
 from zactor.moved import main_names
 from zactor.stateful.durable.entries import FEED, Entries
-from zactor.stateful.durable.kept_shapes import KeptType, kept_type
+from zactor.stateful.durable.kept_conversion import KeptType, kept_type
 from zactor.stateful.durable.lost_steps import EXCUSED, HELD, KILLS, killer_text
 from zactor.stateful.durable.outcomes import stored_value
 from zactor.stateful.durable.retries import pause_after

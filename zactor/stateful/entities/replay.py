@@ -36,7 +36,7 @@ from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.events import is_muted
-from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.layouts import basic_mark, layout_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import BUILT_IN, Message, Opaque, format_id
 from zactor.recording.entities import EntityInput, EntityOutput, EntityStay
@@ -274,7 +274,7 @@ class EntityReplay(EntityTap, IdleTap):
         if handler is None:
             raise Differs("an input", what, "the class has no handler for this message")
         is_own = each.wire.startswith(BUILT_IN)  # the fields of zactor's messages only grow at their end
-        if each.mark and not is_own and each.mark != layout_of(handler.message).mark:
+        if each.mark and not is_own and basic_mark(each.mark) != basic_mark(layout_of(handler.message).mark):
             raise Differs(
                 "an input",
                 what,

@@ -22,7 +22,7 @@ from zactor.stateful.workflows.retention import RetentionLoss
 from zactor.stateful.workflows.run_state import DIFFERS, new_execution
 from zactor.stateful.workflows.run_values import RunTables, migrated
 from zactor.stateful.workflows.stored_runs import StoredRun
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 from zactor.values.changes import are_current, decode_shapes
 from zactor.values.phrases import counted
 from zactor.values.stored import loads
@@ -74,7 +74,7 @@ class RunCheck:
                 self.only_parked = False
             self._counts[differs.sort] += 1
             self._examples.setdefault(differs.sort, (f"{self._node}:{run.key}", differs))
-        dropped_fields.count(f"runs of {self._node}", run.key)
+        droppable_fields.count(f"runs of {self._node}", run.key)
 
     def _tables_of(self, run: StoredRun) -> RunTables:
         tables = RunTables(run.history, run.signals, run.arrivals)
@@ -146,7 +146,7 @@ class RunCheck:
             lines.append(f"{runs} of {self._node} {differs}; see `zactor state get {address}`")
         if others := self._counts.total() - sum(count for _, count in named):
             lines.append(f"{others:,} more differ in other ways")
-        if lines and dropped_fields.is_counting():  # earlier code cannot be changed
+        if lines and droppable_fields.is_counting():  # earlier code cannot be changed
             return "\n".join([*lines, "wait until these runs have ended, or cancel or erase them"])
         lines += dict.fromkeys(each.advice for each in differences if each.advice)
         if any(each.advice or not each.needs_patch for each in differences):

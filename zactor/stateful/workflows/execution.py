@@ -57,7 +57,7 @@ from zactor.stateful.workflows.result_types import misfit_of
 from zactor.stateful.workflows.run_loop import RunLoop, TurnInterrupted
 from zactor.tracing.current import entered
 from zactor.tracing.replayed import ReplayedCode, replayed_code
-from zactor.values import dropped_fields
+from zactor.values import droppable_fields
 from zactor.values.stored import dumps, loads
 
 CLEANUPS_MAX = 100
@@ -97,7 +97,7 @@ class RunDiffers(Exception):
     def __str__(self) -> str:
         did, old_place, does, new_place = self.args
         now = f" ({new_place})" if new_place else ""
-        tried, former = ("earlier", "later") if dropped_fields.is_counting() else ("new", "old")
+        tried, former = ("earlier", "later") if droppable_fields.is_counting() else ("new", "old")
         before = f"; the {former} line was {old_place}" if old_place else ""
         return f"{did} here; the {tried} code {does}{now}{before}{self.targets}"
 

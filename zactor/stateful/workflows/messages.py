@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 from zactor.errors import Refused
 from zactor.message import BUILT_IN, Message
 from zactor.stateful.durable.durable_asks import WrappedValue, wrapped
-from zactor.stateful.durable.kept_shapes import KeptType
+from zactor.stateful.durable.kept_conversion import KeptType
 from zactor.stateful.entities.messages import FORMER_STATUS_MARK
 
 PARKED_TEXT = "the run has failed, and waits for a retry; `zactor lost` has the reason"

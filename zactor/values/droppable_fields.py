@@ -1,4 +1,4 @@
-"""The stored fields that this process may drop, since an operator has gone back to code that lacks them. Pure.
+"""Decides whether a stored field may be dropped, because `up --back` returns to code that lacks the field. Pure.
 
 A `Migration` (`changes.py`) refuses a stored field that its class has lost. It calls `try_to_drop` first. The check
 before a return lets every such field pass, and counts where each was found.

@@ -1,11 +1,13 @@
-"""Fits kept messages and answers, which are stored in the wire format, to the present classes. Pure.
+"""Converts stored messages and answers after their classes have changed. Pure.
+
+A *kept* value is a message or an answer that is stored as it is sent: in a timer, an outbox, or for a repeated ask.
 
 A message may wait in an outbox while new code renames a field. To rewrite all messages at the start, as `opening.py`
 does with rows, is not possible: an outbox may be larger than the memory. So each value names the shapes of the classes
 that wrote the value, and is fitted at each read.
 
 Timers, outboxes, parked messages and kept answers have a *kind*: a wire name with the mark of a layout. If the value
-has classes of the user, the kind ends with a second mark. That mark names an entry with the shapes, which never
+has classes of the user, the kind ends with a *shapes id*. That id names an entry with the shapes, which never
 changes.
 """
 
@@ -17,29 +19,32 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, layout_of
+from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, basic_mark, layout_of
 from zactor.message import Message
 from zactor.stateful.durable.stored_errors import migrated_error, migrated_wire
 from zactor.system.checksum import crc32c
 from zactor.values.changes import Migration, Shapes, are_current, classes_named_in, shape_of, shapes_of
 from zactor.values.classes import class_named, is_shipped, with_subclasses
 from zactor.values.codec import check_readable, encode, encoded, packed
-from zactor.values.sent_changes import classes_in_type, read_changed
+from zactor.values.sent_changes import OmittedDefaults, classes_in_type, omitted_defaults, read_changed
 from zactor.values.shapes import types_in
 from zactor.values.stored import StoredObject, Unkeepable, class_for, dumps, has_objects
+from zactor.values.type_descriptions import describe_type
+from zactor.values.typed_dicts import DeclaredKeys, key_misfit, keys_in
 
-SHAPES_MARK = "~"
+SHAPES_SIGN = "~"
 """The sign before the checksum of the shapes, at the end of a kind. Older versions take both for a layout's mark."""
 
 Form = Literal["message", "answer", "value", "failure"]
 """The sort of a kept value: a message, an answer, bytes of `zactor.values.stored`, or the failure of an ask."""
 
 
-class KeptShapes(msgspec.Struct, array_like=True, frozen=True):
+class ShapesEntry(msgspec.Struct, array_like=True, frozen=True):
     """The entry of some shapes. `module` and `name` locate the message's class.
 
     `layout_mark` is needed beside the shapes: a struct that becomes a dataclass has the same shape, but another wire
     form. A message of zactor, such as the ask of a workflow, has the user's value in the field at `position`.
+    `omitted` has the defaults that the classes have left out of the value.
     """
 
     form: Form
@@ -48,15 +53,17 @@ class KeptShapes(msgspec.Struct, array_like=True, frozen=True):
     shapes: Shapes
     layout_mark: str
     position: int | None = None
+    omitted: OmittedDefaults = {}
+    answer_keys: DeclaredKeys = {}  # of a `TypedDict` outside of all classes, which no shape describes
 
 
 class KeptType(NamedTuple):
-    """The classes of a kept value, with the `mark` for the kind and the `content` of the entry of that name."""
+    """The classes of a kept value, with the `shapes_id` for the kind and the `content` of the entry of that name."""
 
     form: Form
     message: type | None
     classes: frozenset[type]
-    mark: str
+    shapes_id: str
     content: bytes
 
 
@@ -71,12 +78,13 @@ class ConvertedValue(NamedTuple):
     layout: Layout | None
     value: Any
     is_inner: bool = False
+    has_run_factory: bool = False
 
 
-def shapes_mark_in(kind: str) -> str:
-    """Return the mark of the shapes at the end of a kind, or "" if the kept value has no classes of the user."""
+def shapes_id_in(kind: str) -> str:
+    """Return the id of the shapes at the end of a kind, or "" if the kept value has no classes of the user."""
     _, _, marks = kind.partition(MARK)
-    _, sign, checksum = marks.partition(SHAPES_MARK)
+    _, sign, checksum = marks.partition(SHAPES_SIGN)
     return sign + checksum
 
 
@@ -108,32 +116,47 @@ def kept_type(form: Form, message: Any, classes: frozenset[type], position: int 
     if not classes or any(class_named(each.__module__, each.__qualname__) is not each for each in named):
         return None
     module, name = ("", "") if message is None else (message.__module__, message.__qualname__)
-    content = encode(KeptShapes(form, module, name, shapes_of(classes), _layout_mark(form, message), position))
-    return KeptType(form, message, classes, f"{SHAPES_MARK}{crc32c(content):08x}", content)
+    defaults = {f"{each.__module__}:{each.__qualname__}": omitted_defaults(describe_type(each)) for each in classes}
+    omitted = {owner: found for owner, found in sorted(defaults.items()) if found}
+    keys = keys_in(message.answer) if form == "answer" else {}
+    entry = ShapesEntry(form, module, name, shapes_of(classes), _layout_mark(form, message), position, omitted, keys)
+    content = encode(entry if omitted or keys else msgspec.structs.astuple(entry)[:-2])  # as in older releases
+    return KeptType(form, message, classes, f"{SHAPES_SIGN}{crc32c(content):08x}", content)
 
 
 def _layout_mark(form: Form, message: Any) -> str:
-    return "" if message is None else layout_of(message if form == "message" else message.answer).mark
+    return "" if message is None else basic_mark(_layout(form, message).mark)
 
 
-read_kept_shapes = functools.lru_cache(maxsize=1024)(msgspec.msgpack.Decoder(KeptShapes).decode)
+def _layout(form: Form, message: Any) -> Layout:
+    return layout_of(message if form == "message" else message.answer)
+
+
+_decode_entry = functools.lru_cache(maxsize=1024)(msgspec.msgpack.Decoder(ShapesEntry).decode)
 
 
 def has_changed(content: bytes) -> bool:
     """Return whether the code has other classes than the entry of some shapes says."""
-    kept = read_kept_shapes(content)
-    if not are_current(kept.shapes):
+    entry = _decode_entry(content)
+    if not are_current(entry.shapes):
         return True
     with contextlib.suppress(Exception):  # a module does not import
-        message = class_named(kept.module, kept.name) if kept.name else None
-        return message is not None and _layout_mark(kept.form, message) != kept.layout_mark
+        message = class_named(entry.module, entry.name) if entry.name else None
+        return message is not None and _layout_mark(entry.form, message) != entry.layout_mark
     return True
+
+
+def present_layout(content: bytes) -> Layout | None:
+    """Return the layout of a kept value whose classes have not changed; None for a value within zactor's message."""
+    entry = _decode_entry(content)
+    message = class_named(entry.module, entry.name) if entry.position is None else None
+    return None if message is None else _layout(entry.form, message)
 
 
 def present_wire(wire: str, content: bytes) -> str:
     """Return the wire name that the class of a kept message has now."""
-    kept = read_kept_shapes(content)
-    return _message_class(kept, wire).wire if kept.form == "message" and kept.position is None else wire
+    entry = _decode_entry(content)
+    return _message_class(entry, wire).wire if entry.form == "message" and entry.position is None else wire
 
 
 class MessageIsGone(ValueError):
@@ -145,47 +168,52 @@ def converted(wire: str, body: bytes, content: bytes, how: str = "", *, is_upgra
 
     `how` and `is_upgrade` are passed to the `Migration`.
     """
-    kept = read_kept_shapes(content)
-    if kept.position is None:
-        return _converted(kept, wire, body, how, is_upgrade=is_upgrade)
+    entry = _decode_entry(content)
+    if entry.position is None:
+        return _converted(entry, wire, body, how, is_upgrade=is_upgrade)
     fields = msgspec.msgpack.decode(body)
-    inner = fields[kept.position]
-    migration = Migration(kept.shapes, how, is_upgrade=is_upgrade)
-    if kept.form == "failure":  # its wire name, text and detail; and in the next field the whole error, if any
+    inner = fields[entry.position]
+    migration = Migration(entry.shapes, how, is_upgrade=is_upgrade)
+    if entry.form == "failure":  # its wire name, text and detail; and in the next field the whole error, if any
         inner[0] = migrated_wire(inner[0], migration)
-        if error := fields[kept.position + 1]:
-            fields[kept.position + 1] = migrated_error(error, migration)
-    elif kept.form == "value":
-        fields[kept.position] = dumps(migration.read(inner))
+        if error := fields[entry.position + 1]:
+            fields[entry.position + 1] = migrated_error(error, migration)
+    elif entry.form == "value":
+        fields[entry.position] = dumps(migration.read(inner))
     else:  # a `WrappedValue`
         inner_wire, inner_body, *_ = inner
-        new = _converted(kept, inner_wire, inner_body, how, is_upgrade=is_upgrade)
-        fields[kept.position] = new.wire, new.body, *(new.layout or ("", b""))
+        new = _converted(entry, inner_wire, inner_body, how, is_upgrade=is_upgrade)
+        fields[entry.position] = new.wire, new.body, *(new.layout or ("", b""))
     return ConvertedValue(wire, encode(fields), None, None, is_inner=True)
 
 
-def _converted(kept: KeptShapes, wire: str, body: bytes, how: str, *, is_upgrade: bool) -> ConvertedValue:
-    message = _message_class(kept, wire)
-    shapes = dict(kept.shapes)
-    if kept.form == "message" and class_named(kept.module, kept.name) is None:  # it has moved, and kept its wire name
-        old_shape = shapes.pop(f"{kept.module}:{kept.name}", shape_of(message))
+def _converted(entry: ShapesEntry, wire: str, body: bytes, how: str, *, is_upgrade: bool) -> ConvertedValue:
+    message = _message_class(entry, wire)
+    shapes = dict(entry.shapes)
+    if (
+        entry.form == "message" and class_named(entry.module, entry.name) is None
+    ):  # it has moved, and kept its wire name
+        old_shape = shapes.pop(f"{entry.module}:{entry.name}", shape_of(message))
         shapes[f"{message.__module__}:{message.__qualname__}"] = old_shape
-    annotation = message if kept.form == "message" else message.answer
-    value = read_changed(annotation, body, shapes, Migration(shapes, how, is_upgrade=is_upgrade))
+    annotation = message if entry.form == "message" else message.answer
+    migration = Migration(shapes, how, is_upgrade=is_upgrade)
+    value = read_changed(annotation, body, shapes, migration, entry.omitted)
+    if entry.answer_keys and (misfit := key_misfit(annotation, value, entry.answer_keys, may_have_more=True)):
+        raise ValueError(f"the answer to {message.__name__} {misfit}")
     try:
         new_body = encoded(packed(value, annotation))
         check_readable(annotation, new_body, message.__name__)
     except Unkeepable as problem:
         raise ValueError(str(problem)) from None
-    if kept.form == "message":
+    if entry.form == "message":
         return ConvertedValue(message.wire, new_body, layout_of(message), value)
-    return ConvertedValue("", new_body, answer_layout(message), value)
+    return ConvertedValue("", new_body, answer_layout(message), value, has_run_factory=migration.has_run_factory)
 
 
-def _message_class(kept: KeptShapes, wire: str) -> Any:
+def _message_class(entry: ShapesEntry, wire: str) -> Any:
     """Find the class of a message by module and name, or else by wire name. Raises `MessageIsGone`."""
     try:
-        return class_for(StoredObject(kept.module, kept.name, {}, None))
+        return class_for(StoredObject(entry.module, entry.name, {}, None))
     except Exception as problem:
         for each in with_subclasses(Message) if wire else ():
             if vars(each).get("wire") == wire and class_named(each.__module__, each.__qualname__) is each:
