@@ -50,6 +50,9 @@ KERNEL = (
 )
 
 VALUES = (
+    SeededTests(
+        "values/crossing", ["stateful/checks/test_crossing.py::test_each_place_keeps_the_meaning_or_names_the_change"]
+    ),
     SeededTests("values/ways", ["values/test_every_way.py::test_a_value_of_random_classes_comes_back_on_every_way"]),
     SeededTests(
         "values/changes",
