@@ -265,7 +265,7 @@ def complete(words: list[str]) -> int:
     """Print the completions of the last word for a shell, and return the exit code."""
     from zactor.cli.commands.completion import print_candidates
 
-    print_candidates(typer.main.get_command(app), words)
+    print_candidates(_command_of(app), words)
     return 0
 
 
@@ -345,7 +345,7 @@ def _invoke(arguments: list[str]) -> object:
     from zactor.cli.invocation import CURRENT, read_invocation
     from zactor.home.folders import command_name
 
-    root = typer.main.get_command(app)
+    root = _command_of(app)
     invocation = read_invocation(root, arguments)
     for line in invocation.ignored():
         say(line)
@@ -371,7 +371,7 @@ def _terminal_for(name: str, flags: Collection[str]) -> AbstractContextManager[N
 def _about_zactor(arguments: list[str]) -> int:
     """Print the help or the version, without the slow imports that `run` needs for the errors of commands."""
     name = os.environ.get("ZACTOR_COMMAND", "zactor")  # as `command_name` does, whose module is slow to import
-    return typer.main.get_command(app).main(arguments, prog_name=name, standalone_mode=False) or 0
+    return _command_of(app).main(arguments, prog_name=name, standalone_mode=False) or 0
 
 
 def _to_cluster(words: list[str]) -> None:

@@ -82,8 +82,18 @@ def _adapt(command: Any) -> None:
         if not is_option(parameter):
             with contextlib.suppress(AttributeError):
                 _name_in_help(parameter)
+    with contextlib.suppress(AttributeError):
+        command.get_help_option = functools.partial(_help_option, command.get_help_option)
     for each in getattr(command, "commands", {}).values():
         _adapt(each)
+
+
+def _help_option(by_typer: Callable[..., Any], *given: Any, **named: Any) -> Any:
+    """Return `--help` with the default False. For its own default, None, typer would import pydantic."""
+    option = by_typer(*given, **named)
+    if option is not None:
+        option.default = False
+    return option
 
 
 def _name_in_help(argument: Any) -> None:
