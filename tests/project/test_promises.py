@@ -1,9 +1,9 @@
-"""Every promise of `tests/README.md` names tests that there are, and `.ci/run` runs at least one of them."""
+"""Every promise of `tests/promises.toml` names tests that there are, and `.ci/run` runs at least one of them."""
 
 from __future__ import annotations
 
 import importlib
-import re
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -26,10 +26,10 @@ class Promise(NamedTuple):
 
 
 def promises() -> Iterator[Promise]:
-    for table in re.findall(r"^\| promise \| tests \|\n.*\n((?:\|.*\n)+)", (HERE / "README.md").read_text(), re.M):
-        for row in table.splitlines():
-            _, text, tests, _ = row.split("|")
-            yield Promise(text.strip(), re.findall(r"`([\w/]*test_\w+\.py)(?:::(\w+))?`", tests))
+    for subject in tomllib.loads((HERE / "promises.toml").read_text()).values():
+        for text, tests in subject.items():
+            parts = (test.partition("::") for test in tests)
+            yield Promise(text, [(file, name) for file, _, name in parts])
 
 
 def marks_of(thing: object) -> list[pytest.Mark]:
@@ -72,7 +72,7 @@ def test_each_promise_has_a_test_in_the_gate_unless_it_needs_root() -> None:
         elif not any(in_gate):
             slow.append(promise.text)
 
-    assert len(found) > 130
+    assert len(found) > 400
     assert slow == [], "give each of these a test without the mark `extra`"
 
 
