@@ -200,7 +200,7 @@ KEYS: dict[str, dict[str, Key]] = {
         "settles_at_rest": Key(
             "settles_at_rest: true",
             "The invariants under `settles` must also [become true without further "
-            "requests](simulation.md#converge-without-further-requests).",
+            "requests](simulation-rules.md#converge-without-further-requests).",
         ),
         "sometimes": Key(
             "sometimes: [journal_cut]",
@@ -223,7 +223,7 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "paths": Key(
             'paths: [{between: [store/0, "*"], delay: 75ms, bandwidth: 2Mbit/s}]',
-            "[Network paths with a long delay or little bandwidth](simulation.md#long-and-narrow-paths), which stay "
+            "[Network paths with a long delay or little bandwidth](simulation-rules.md#long-and-narrow-paths), which stay "
             "so for the whole run.",
             "-",
         ),
@@ -236,7 +236,7 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "operators": Key(
             "operators: {store: [lose_folder]}",
-            "The actions that simulated [operators](simulation.md#operators) perform on these nodes.",
+            "The actions that simulated [operators](simulation-rules.md#operators) perform on these nodes.",
             "-",
         ),
         "operators_every": Key("operators_every: 10s", "The time between two actions of the operators."),
@@ -248,7 +248,7 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "bounds": Key(
             "bounds: {zactor.storage.journal.READ_SIZE: [100, 1000]}",
-            "Lists of [tiny values](simulation.md#tiny-bounds) for zactor's internal bounds. Seeds with an even "
+            "Lists of [tiny values](simulation-rules.md#tiny-bounds) for zactor's internal bounds. Seeds with an even "
             "number choose from these lists.",
             "-",
         ),

@@ -76,3 +76,15 @@ def test_help_finds_each_page_name_of_0_3(monkeypatch: pytest.MonkeyPatch) -> No
 )
 def test_help_shows_the_guide_of_each_kind_of_gateway(topic: str, page: str) -> None:
     assert manual.found(topic).startswith(manual.pages()[page])
+
+
+@pytest.mark.parametrize(
+    ("topic", "heading"),
+    [
+        ("simulation verdicts", "## Verdicts (simulation)"),
+        ("simulation operators", "## Operators (simulation-rules)"),
+        ("upgrading.md#programs-of-040", "### Programs of 0.4.0 (older-versions)"),
+    ],
+)
+def test_help_finds_a_section_in_a_page_or_in_its_appendix(topic: str, heading: str) -> None:
+    assert manual.found(topic).splitlines()[0] == heading

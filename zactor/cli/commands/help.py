@@ -79,6 +79,9 @@ FORMER_NAMES = {
 }
 """The present topic for each name that a page or a section had in an earlier version."""
 
+APPENDICES = {"simulation": "simulation-rules", "upgrading": "older-versions"}
+"""The page that continues a page. Its sections are found under both names, as in `simulation operators`."""
+
 SYNONYMS = {
     "back-pressure": "limits backpressure",
     "backpressure": "limits backpressure",
@@ -202,7 +205,10 @@ def _in_page(topic: str, known: dict[str, str]) -> str:
     """Return a section that is named with its page: `topologies links`, `asks.md#retry`."""
     page, *title = re.split(r"(?:\.md)?[ #]+", topic, maxsplit=1)
     page = FORMER_NAMES.get(page, page)
-    return titled(slug(title[0]), _sections({page: known[page]})) if title and page in known else ""
+    if not title or page not in known:
+        return ""
+    searched = {name: text for name, text in known.items() if name in (page, APPENDICES.get(page))}
+    return titled(slug(title[0]), _sections(searched))
 
 
 def _by_name(word: str, known: dict[str, str]) -> str:
