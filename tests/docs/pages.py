@@ -67,6 +67,15 @@ def links(page: Path) -> list[str]:
     return [target for target in _LINK.findall(text) if "://" not in target]
 
 
+def main_path() -> dict[str, list[Path]]:
+    """The pages with which the index opens, by the title of their group."""
+    path = (DOCS / "index.md").read_text().partition("\n## The main path\n")[2].partition("\n## ")[0]
+    return {
+        group.title: [(DOCS / target).resolve() for target in _LINK.findall("\n".join(group.lines))]
+        for group in sections_of(path)
+    }
+
+
 @functools.cache
 def anchors(page: Path) -> list[str]:
     """What a link to a section of a page can name."""

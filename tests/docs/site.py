@@ -16,7 +16,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.docs.pages import DOCS, ROOT, links
+from tests.docs.pages import DOCS, ROOT, links, main_path
 from zactor.version import VERSION
 
 README = ROOT / "README.md"
@@ -124,9 +124,12 @@ def _contents(pages: list[Path]) -> dict[Path, str]:
         lines += [":hidden:", "", *(f"/{_place_of(page).with_suffix('')}" for page in taken)]
         return "\n```{toctree}\n" + "\n".join(lines) + "\n```\n" if taken else ""
 
-    # The first page may point into a book, as to its tutorial. Such a page keeps its position in that book.
+    first = table([DOCS / "index.md"])
+    for title, group in main_path().items():
+        first += table(group, title)
+    # After the main path, the index may point into a book. Such a page keeps its position in that book.
     shared = [page for page in _targets(DOCS / "index.md") if not any(book.parent in page.parents for book in BOOKS)]
-    first = table([DOCS / "index.md", *BOOKS]) + table(shared, "General reference")
+    first += table(list(BOOKS), "Further topics") + table(shared, "General reference")
     contents = {book: table([page for page in _targets(book) if _belongs_to(page, book)]) for book in BOOKS}
     contents[DOCS / "api.md"] = table(_targets(DOCS / "api.md"))
     contents[SOURCE] = table([page for page in left if page.is_relative_to(SOURCE.parent) and page != SOURCE])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import DOCS, PAGES, links
+from tests.docs.pages import DOCS, LADDER, PAGES, links, main_path, page_of
 from zactor.cli.commands import help as manual
 
 pytestmark = pytest.mark.costly
@@ -59,6 +59,18 @@ def test_the_first_book_has_no_word_of_the_second() -> None:
         found += [f"{page.parent.name}/{page.name}: {each[0]}" for each in SECOND_BOOK_WORDS.finditer(text)]
 
     assert found == [], "\n".join(found)
+
+
+def test_the_main_path_begins_with_the_steps_of_the_tutorial() -> None:
+    first, *_ = main_path().values()
+
+    assert first == [page_of("installing"), *LADDER, page_of("protocol-tutorial")]
+
+
+def test_the_main_path_can_be_read_in_an_afternoon() -> None:
+    words = sum(len(page.read_text().split()) for group in main_path().values() for page in group)
+
+    assert 0 < words < 50_000, "take a guide off the path, or move rare rules to the reference"
 
 
 def test_help_finds_each_page_name_of_0_3(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import sync_playwright
 
-from tests.docs.pages import DOCS, LADDER, PAGES, ROOT, page_of
+from tests.docs.pages import DOCS, PAGES, ROOT, main_path
 from tests.docs.site import stage
 
 pytestmark = pytest.mark.costly
@@ -26,11 +26,14 @@ def test_each_page_and_each_readme_of_a_system_stands_once_in_the_navigation(tmp
         assert lines.count(f"/{page.relative_to(ROOT).with_suffix('')}") == 1, page
 
 
-def test_the_steps_of_the_tutorial_follow_each_other_in_the_navigation_of_their_book(tmp_path: Path) -> None:
+def test_the_navigation_opens_with_the_main_path(tmp_path: Path) -> None:
     stage(tmp_path)
 
-    steps = [f"/{page.relative_to(ROOT).with_suffix('')}" for page in (*LADDER, page_of("protocol-tutorial"))]
-    assert "\n".join(steps) in (tmp_path / DOCS.relative_to(ROOT) / "framework/index.md").read_text()
+    lines = (tmp_path / "index.md").read_text().splitlines()
+    listed = [ROOT / f"{line[1:]}.md" for line in lines if line.startswith("/")]
+    wanted = [DOCS / "index.md", *(page for group in main_path().values() for page in group)]
+    assert len(wanted) > 20
+    assert listed[: len(wanted)] == wanted
 
 
 @pytest.mark.extra
