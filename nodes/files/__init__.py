@@ -1,6 +1,6 @@
 """A file system that keeps copies on several servers: its kinds, its clients and their errors.
 
-The clients are `Files`, `AsyncFiles` and `FilesClient`. `README.md` is the manual, and `DESIGN.md` the map of the code.
+The clients are `Files`, `AsyncFiles` and `FilesClient`. `README.md` is the manual, and `DESIGN.md` has the design.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Draws the tactics of a light run: which moves its adversary makes, how often, and for how long.
 
 Each sort of tactics suits another family of bugs, and a mixture of all moves would find fewer of each (Groce et al.
-2012, "Swarm Testing"). `README.md` has the measurements behind the numbers.
+2012, "Swarm Testing"). `README.md` gives the reasons for the tactics.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Draws the weather of a short run: which moves its storm makes, how often, and for how long.
 
 Each sort of weather suits another family of bugs, and a mixture of all would find fewer of each (Groce et al. 2012,
-"Swarm Testing"). `README.md` has the measurements behind the numbers.
+"Swarm Testing"). `README.md` gives the reasons for the tactics.
 """
 
 from __future__ import annotations
