@@ -15,7 +15,7 @@ from typing import Any, ClassVar
 from zactor.values.shapes import hints_of, is_model, is_struct, names_of
 
 MARK = "\U0010ffffsecret:"
-"""The prefix of a marked secret. It begins with a noncharacter of Unicode. `zactor/debug/_tape.c` has the same mark."""
+"""The prefix of a marked secret. It begins with a noncharacter of Unicode. `zactor/recording/_tape.c` has it, too."""
 
 BLANK = "***"
 
