@@ -223,8 +223,8 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "paths": Key(
             'paths: [{between: [store/0, "*"], delay: 75ms, bandwidth: 2Mbit/s}]',
-            "[Network paths with a long delay or little bandwidth](simulation-rules.md#long-and-narrow-paths), which stay "
-            "so for the whole run.",
+            "[Network paths with a long delay or little bandwidth](simulation-rules.md#long-and-narrow-paths), "
+            "which stay so for the whole run.",
             "-",
         ),
         "without": Key("without: [slow_disk]", "Faults to leave out of the random choice."),
