@@ -1,6 +1,6 @@
 r"""Keeps the text that a command prints from steering the terminal.
 
-Commands print the text of strangers in hundreds of places: answers, keys, files and errors. To escape it in each place
+Commands print text from outside in hundreds of places: answers, keys, files and errors. To escape it in each place
 fails as soon as one is forgotten. So a guard stands before each standard stream that is a terminal, and shows every
 control character as text, such as `\x1b`. Pipes and files have no guard.
 
