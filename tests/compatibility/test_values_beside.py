@@ -14,6 +14,7 @@ name: mixed
 nodes:
   back: {kind: ./app.py:Back}
   relay: {kind: ./app.py:Relay, shards: 1, links: {back: back}}
+  flow: {kind: ./app.py:Flow, shards: 1, links: {back: back}}
   front: {kind: ./app.py:Front, links: {relay: relay, back: back}}
 """
 
@@ -23,7 +24,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Generic, NamedTuple, TypeVar
 from pydantic import BaseModel
-from zactor import Actor, Failure, Keyed, Message, Ref, Unhandled, field, method, on
+from zactor import Actor, Failure, Keyed, Message, Ref, Unhandled, Workflow, field, method, on
 
 T = TypeVar("T")
 
@@ -75,9 +76,28 @@ class Relay(Actor, durable=True, keyed=True):
     @on
     def take(self, message: Put) -> list[Verdict]:
         self.tell(self.back, message)
+        self.emit(message.case)
         if message.way == "outbox":
             self.after(3, put("timer"))
         return [Verdict.DENIED]
+
+class Begin(Message[str]):
+    pass
+
+class Go(Message[None]):
+    pass
+
+def name_of(verdict):
+    return verdict.name
+
+class Flow(Workflow):
+    back: Ref[Back]
+
+    async def run(self, message: Begin) -> str:
+        (verdict,) = await self.ask(self.back, put("message"))
+        name = await self.step(name_of, verdict)
+        await self.receive(Go)
+        return f"{name} {verdict.name}"
 
 class Front(Actor):
     back: Ref[Back]
@@ -125,14 +145,17 @@ def test_no_value_changes_in_messages_timers_and_outboxes(tmp_path_factory: pyte
         source = installation.place.folder / "app.py"
         source.write_text(APP)
         installation.zactor("up -d mixed.yaml")
+        installation.zactor("send flow:1 Begin")
         more_writes(installation)
         installation.install(ROOT)
-        for node in ("front", "back", "relay:1"):
+        for node in ("front", "back", "relay:1", "flow:1"):
             installation.zactor(f"replay {node}")
 
         for code in (APP, CHANGED):
             source.write_text(code)
-            for node in ("relay", "back", "front"):
+            for node in ("relay", "back", "front", "flow"):
                 said = installation.zactor(f"restart {node}").err
-                assert ("may be sent as PENDING" in said) == (code is CHANGED and node != "front"), said
+                assert ("may be sent as PENDING" in said) == (code is CHANGED and node in ("relay", "back")), said
                 print(node, more_writes(installation))
+        installation.zactor("send flow:1 Go")
+        assert "DENIED DENIED" in installation.zactor("ask flow:1 GetResult").out

@@ -14,13 +14,17 @@ from typing import Any, Literal, NamedTuple, NewType
 import msgspec
 import pydantic
 import pytest
+from msgspec.msgpack import Ext
 from typing_extensions import TypeAliasType, TypedDict
 
 from tests.kernel.test_layouts import read, version
 from zactor import Bulk, Secret, field
+from zactor.debug.shown import same_value
 from zactor.kernel.formats.layouts import LayoutMismatch, basic_mark, layout_of, misfit, possible_misfits, reading
 from zactor.values.codec import encode
+from zactor.values.reading import LOOSE
 from zactor.values.renames import matched_names
+from zactor.values.stored import TAG
 
 
 def members(names: Any, base: Any = enum.Enum) -> Any:
@@ -183,6 +187,23 @@ def test_a_name_that_is_used_again_means_another_field(old, new, expected) -> No
 def test_an_old_field_that_stays_beside_its_new_name_is_filled_too() -> None:
     new = version(net=(int, field(was="price")), price=int)
     assert read(version(price=int)(price=5), new) == new(net=5, price=5)
+
+
+def test_a_change_is_found_at_the_end_of_a_long_chain_of_classes() -> None:
+    chains = [members("A B"), members("A")]
+    for _ in range(400):
+        chains = [TypedDict("Link", {"next": each | None}) for each in chains]
+    assert "Link.next may be sent as B" in possible_misfits(*map(layout_of, chains))[0]
+
+
+def test_a_replay_compares_values_without_their_labels_and_layouts() -> None:
+    def wrapped(fields: dict[str, Any], mark: str, layout: bytes) -> bytes:
+        member = encode([Ext(TAG, b"object"), "shop", "Verdict", fields, {"member": True}])
+        return encode([["shop.Put", encode([Ext(LOOSE, member)]), mark, layout], "key"])
+
+    recorded = wrapped({"value": 1}, "", b"")
+    found = [same_value(wrapped({"value": each, "label": b"x"}, "#1+2", b"x"), recorded, Any) for each in (1, 2)]
+    assert found == [True, False]
 
 
 def test_the_bulk_of_an_answer_goes_to_the_field_of_its_name() -> None:

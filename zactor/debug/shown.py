@@ -16,20 +16,23 @@ from pathlib import Path
 from types import CodeType
 from typing import Any
 
+from msgspec import msgpack
+
 from zactor.actor import Handler
 from zactor.debug.envelopes import PLAIN, form_of
 from zactor.debug.formatting import Contents, unwrap
 from zactor.kernel.cell import Cell
 from zactor.kernel.envelopes import ENVELOPES
-from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.layouts import MARK, layout_of
 from zactor.kernel.versions import read_message
 from zactor.message import UNDECODABLE, Message, Opaque, decoder, encode, format_id
 from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
 from zactor.recording.pieces import with_zeros
 from zactor.recording.values import LostValue
 from zactor.values.bulk import put_together
-from zactor.values.codec import decode_any, read
-from zactor.values.secret import hidden
+from zactor.values.codec import OBJECTS, TYPED, decode_any, read
+from zactor.values.comparing import same
+from zactor.values.secret import blanked, hidden
 
 TEXT_LENGTH_MAX = 300
 """The most characters that a report shows of a value."""
@@ -174,8 +177,32 @@ def same_value(one: bytes, other: bytes, kind: Any) -> bool:
     """Return whether two encoded bodies decode to equal values. The bytes may differ, since sets have no fixed
     order.
     """
+    with contextlib.suppress(*UNDECODABLE, TypeError):
+        if same(*(_without_class_notes(msgpack.decode(each)) for each in (blanked(one), other))):
+            return True
     decode = decoder(kind)
     try:
         return bool(read(decode, kind, one) == read(decode, kind, other))
     except UNDECODABLE:
         return False
+
+
+def _without_class_notes(plain: Any) -> Any:
+    """Return a decoded body without layouts, labels and former names. They describe classes, and are no values."""
+    match plain:
+        case msgpack.Ext(code=code) if code in (TYPED, *OBJECTS):
+            return code, _without_class_notes(msgpack.decode(plain.data))
+        case [str(wire), bytes(body), str(mark), bytes(layout)] if mark.startswith(MARK) or not (mark or layout):
+            return wire, _without_class_notes(msgpack.decode(body))  # a user's value within a message of zactor
+        case [msgpack.Ext(data=b"dict"), keys, items] if all(isinstance(key, str) for key in keys):
+            return dict(zip(keys, map(_without_class_notes, items), strict=True))
+        case [msgpack.Ext(data=b"class" | b"object"), module, name, written, *optional]:
+            fields = _without_class_notes(written)
+            more = _without_class_notes(optional[0]) if optional else {}
+            more.pop("was", None)
+            return module, name, fields["value"] if "member" in more else fields, more
+        case list():
+            return list(map(_without_class_notes, plain))
+        case dict():
+            return {key: _without_class_notes(item) for key, item in plain.items()}
+    return plain

@@ -54,7 +54,7 @@ def omitted_defaults(described: TypeDescription) -> dict[str, bytes]:
     found = {}
     for field in described.fields:
         default = field.factory() if field.factory in (list, dict, set) else field.default
-        with contextlib.suppress(TypeError):  # the field has no such default, or it is `UNSET`
+        with contextlib.suppress(TypeError, NameError):  # the field has no such default, or it is `UNSET`
             found[field.attribute] = encoded(packed(default, field.type.annotation))
     return {name: content for name, content in found.items() if not has_secret(content)}  # layouts are recorded
 
@@ -145,7 +145,7 @@ class _ChangedReader:
             key_type, item_type = described.parts
             return container({part(key_type, key): part(item_type, item) for key, item in plain.items()})
         if container and described.sort != "dict" and isinstance(plain, list | tuple):
-            types = described.parts * len(plain) if described.sort == "many" else described.parts
+            types = described.item_types(len(plain))
             if len(types) == len(plain):
                 return container(map(part, types, plain))
         return self._leaf(described.annotation, plain, is_dump=is_dump)

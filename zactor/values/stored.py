@@ -88,8 +88,8 @@ class StoredObject(NamedTuple):
     - `set`: the fields of a model that were set explicitly.
     - `given`: True if `set` is a `GivenFields`.
     - `arguments`: the type arguments of a generic model.
-    - `member`: True for a member of an enum. If it was sent, `fields` also has a `label`: see `members.py`.
-    - `was`: the former names of the fields, if the object was sent.
+    - `member`: True for a member of an enum. For another process, `fields` also has a `label`: see `members.py`.
+    - `was`: the former names of the fields, for another process.
     - `shown`, `texts`, `bare` and `public`: how to show the object without its class. See `_shown` and
       `dumps_for_readers`.
     """
@@ -212,7 +212,7 @@ class ValueWriter:
         """Pack a value of any class that is no standard type."""
         kind = value.__class__
         if isinstance(value, enum.Enum):
-            label = {"label": label_of(value)} if self._is_sent else {}
+            label = {"label": label_of(value)} if self._is_sent or self._marks_public else {}
             member = *self._name(kind), self._fields(kind, {"value": value.value} | label)
             return (_TAGS["object"], *member, {"member": True}) if self._marks_members else (_TAGS["class"], *member)
         if field_names(kind) is not None:
@@ -253,7 +253,7 @@ class ValueWriter:
                 ) from None
         more = self._beside_fields(value)
         if self._marks_public and (more or isinstance(value, msgspec.Struct)):
-            more |= _public_of_struct(kind, fields, has_attributes=bool(more))
+            more |= _public_of_struct(kind, fields, has_attributes="attributes" in more)
         packed = *self._name(kind), self._fields(kind, fields)
         return (_TAGS["object"], *packed, self._packed_more(more)) if more else (_TAGS["class"], *packed)
 
@@ -292,7 +292,7 @@ class ValueWriter:
     def _beside_fields(self, value: Any) -> dict[str, Any]:
         attributes = attributes_in(value)
         more = {"attributes": self._fields(value.__class__, attributes)} if attributes else {}
-        if self._is_sent and (former_names := former_names_of(value.__class__)):
+        if (self._is_sent or self._marks_public) and (former_names := former_names_of(value.__class__)):
             more["was"] = former_names
         return more
 

@@ -11,6 +11,7 @@ A description makes its parts at their first use, so a type may contain itself.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import enum
 import functools
@@ -127,7 +128,8 @@ class TypeDescription:
         if self.sort not in SORTS_WITH_FIELDS:
             return ()
         if self.sort == "model" and not self.own.__pydantic_complete__ and self.own.model_fields:
-            self.own.model_rebuild(raise_errors=False)  # pydantic resolves a forward reference only at the first use
+            with contextlib.suppress(Exception):  # the first use of the model raises the error again
+                self.own.model_rebuild()  # pydantic resolves a forward reference only then
         former_names = former_names_of(self.own)
         found = _FIELD_READERS[self.sort](self.own, known_types_of(self.kind))
         return tuple(field._replace(was=former_names.get(field.attribute)) for field in found)

@@ -24,6 +24,8 @@ from zactor.kernel.formats import layouts
 from zactor.kernel.versions import read_answer, read_body
 from zactor.message import Opaque
 from zactor.values.codec import encoded, packed
+from zactor.values.reading import reader_of
+from zactor.values.stored import dumps_for_readers
 
 TYPES = [row for row in table() if row.travels == "yes"]
 
@@ -250,7 +252,7 @@ def _verdict(because: str, named: str) -> str:
 
 
 def travelled(crossing: Crossing) -> dict[str, str]:
-    """Return the cells of a message and an answer, from old to new code and back. Call this within a `Deployment`."""
+    """Return the cells of a message, an answer and a feed item, to new code and back. Needs a `Deployment`."""
     edit = EDITS[crossing.edit]
     if (crossing.wrapper, crossing.edit) == ("key", "enum widened"):
         edit = edit._replace(named="Item.colour")
@@ -267,11 +269,15 @@ def travelled(crossing: Crossing) -> dict[str, str]:
         )
         answer = msgspec.Raw(encoded(packed(things.made(), app.Fetch.answer)))
         of_answer = layouts.answer_layout(app.Fetch)
+        item = dumps_for_readers(things.made())
         app, things = _loaded(reader)
-        for place in ("message", "answer"):
+        is_untyped_too = crossing._replace(wrapper="any").is_possible()
+        for place in ("message", "answer", "feed item") if is_untyped_too else ("message", "answer"):
             try:
                 if place == "message":
                     value = read_body(things.Carry, message).held
+                elif place == "feed item":
+                    value = reader_of(Any).loose(item)
                 else:
                     value = read_answer(app.Fetch, answer, (), of_answer.mark if of_answer else "", of_answer)
             except Exception as problem:

@@ -130,7 +130,7 @@ def layout_of(kind: Any) -> Layout:
     mark = f"{MARK}{crc32c(encode(_bare(node))):08x}"
     ending = [_REPEATED] if is_repeated(kind) else []
     if not is_shipped(kind) and any(map(_needs_table, _users_types(kind))):
-        table = encoded(_own_table(kind).entries)
+        table = encoded(TypeTable.of(kind).entries)
         holder = node if _sort(node) in (*_STRUCTS, "union") else ["union", [node]]
         text = encode([*holder, zlib.compress(table), *ending])
         if len(text) <= LAYOUT_BYTES_MAX and len(table) <= TABLE_BYTES_MAX:
@@ -335,7 +335,7 @@ def reading(kind: Any, layout: bytes) -> Reading:
         own_node = _node(kind, ())
         if theirs.is_basic and _are_alike(node, own_node):
             return Reading(None, ())
-        ours = _own_table(kind)
+        ours = TypeTable.of(kind)
         ours.basic_classes = _table_in(own_node).basic_classes
         match = VersionMatch(theirs, ours)
         if match.refusal:
@@ -349,12 +349,6 @@ def reading(kind: Any, layout: bytes) -> Reading:
 
 def _are_alike(one: Node, other: Node) -> bool:
     return bool(_bare(_without_table(one)) == _bare(_without_table(other)))
-
-
-def _own_table(kind: Any) -> TypeTable:
-    table = TypeTable()
-    table.add(describe_type(kind))
-    return table
 
 
 def _table_in(node: Node) -> TypeTable:

@@ -35,6 +35,9 @@ from zactor.values.type_descriptions import FieldDescription
 
 Mapper: TypeAlias = Callable[[Any], Any]
 
+DEPTH_MAX = 50
+"""Types that are nested deeper are planned afterwards: a long chain of models would exhaust the stack."""
+
 _ARRAY = (list, tuple)
 _PARSED_TEXTS = ("date", "time", "datetime", "timedelta", "UUID", "Decimal")
 _FORMS: dict[str, tuple[type, ...]] = {
@@ -64,17 +67,26 @@ class VersionMatch:
         self._writer = writer
         self._reader = reader
         self._mappers: dict[tuple[int, int, _Place], Mapper] = {}
+        self._postponed: list[tuple[int, int, _Place]] = []
+        self._depth = 0
         self.problems: list[str] = []  # each reason for which the reader may refuse a value
         self.refusal = ""  # a reason for which the reader refuses all values
         self.field_refusal = ""  # the same, if it is about the names of fields
         mapper = self._plan(0, 0, _Place("the value"))
+        for key in self._postponed:  # the list grows during the loop
+            self._mappers[key] = self._new_plan(*key)
         self.mapper = None if mapper is unchanged else mapper
 
     def _plan(self, written: int, present: int, place: _Place) -> Mapper:
         key = written, present, place
         if key not in self._mappers:
             self._mappers[key] = lambda value: self._mappers[key](value)  # for a type that contains itself
-            self._mappers[key] = self._new_plan(written, present, place)
+            self._depth += 1
+            if self._depth > DEPTH_MAX:
+                self._postponed.append(key)
+            else:
+                self._mappers[key] = self._new_plan(*key)
+            self._depth -= 1
         return self._mappers[key]
 
     def _new_plan(self, written: int, present: int, place: _Place) -> Mapper:

@@ -59,35 +59,46 @@ class TypeTable(msgspec.Struct):
     is_basic: bool = False
     """Whether the table was made from a basic layout, which may lack tags and the inside of some classes."""
 
-    def add(self, described: TypeDescription) -> int:
-        """Add a type with all its parts, unless it is there already. Return its index."""
+    @classmethod
+    def of(cls, annotation: Any) -> TypeTable:
+        """Return the table for a type of this process."""
+        table = cls()
+        table._index_of(describe_type(annotation))
+        for entry, described in zip(table.entries, table.descriptions, strict=True):  # both grow during the loop
+            table._fill(entry, described)
+        return table
+
+    def _index_of(self, described: TypeDescription) -> int:
+        """Return the index of a type. A new type gets an entry that is still to be filled."""
         if getattr(described.own, "__pydantic_root_model__", False):  # it travels as its only field
-            return self.add(described.fields[0].type)
+            return self._index_of(described.fields[0].type)
         if len(self.entries) >= TYPES_MAX:
             described = describe_type(Any)
         name = _name_of(described)
         for index, known in enumerate(self.descriptions):
             if self.entries[index].name == name and known.kind == described.kind:
                 return index
-        index = len(self.entries)
-        entry = TypeEntry(described.sort, name, is_positional=described.is_positional)
-        self.entries.append(entry)
+        self.entries.append(TypeEntry(described.sort, name, is_positional=described.is_positional))
         self.descriptions.append(described)
-        entry.parts = [self.add(each) for each in (described.arms if described.sort == "union" else described.parts)]
+        return len(self.entries) - 1
+
+    def _fill(self, entry: TypeEntry, described: TypeDescription) -> None:
+        entry.parts = [
+            self._index_of(each) for each in (described.arms if described.sort == "union" else described.parts)
+        ]
         for field in described.fields:
             attribute = "" if field.attribute == field.name else field.attribute
             omitted = omitted_defaults(described).get(field.attribute, b"")
-            type_index = self.add(field.type)
+            type_index = self._index_of(field.type)
             entry.fields.append(FieldEntry(field.name, type_index, field.was, field.is_required, attribute, omitted))
         for member_name, member in described.members.items():
-            with contextlib.suppress(TypeError):  # such a member travels in the stored form
+            with contextlib.suppress(TypeError, ValueError):  # such a member travels in the stored form
                 entry.members[member_name] = msgspec.json.decode(msgspec.json.encode(member))
         if described.tag is not None:
             entry.tag = described.tag.field, described.tag.value
         if described.sort == "model":
             has_alias = any(each.validation_alias for each in described.own.model_fields.values())
             entry.reads_other_keys = has_alias or bool(described.own.__pydantic_decorators__.model_validators)
-        return index
 
     def arms(self, index: int) -> list[int]:
         """Return the arms of a union. Any other type is its own only arm."""
