@@ -162,7 +162,7 @@ class _ChangedReader:
         """Convert a part to the first type of a union that takes it. The types that the old union had come first."""
         if plain is None and any(arm.own is type(None) for arm in arms):
             return None
-        suitable = [arm for arm in arms if self._suits(arm.own, plain)]
+        suitable = [arm for arm in arms if self._suits(arm.own, plain, is_dump=is_dump)]
         old_names = _names_in(old_type)  # the union may stand within a collection
         suitable.sort(key=lambda arm: (not _names_in(type_text(arm.kind)) <= old_names, arm.kind is not type(plain)))
         for arm in suitable:
@@ -170,16 +170,19 @@ class _ChangedReader:
                 return self.value(arm, plain, old_type, is_dump=is_dump)
         raise _OtherType("matches none of its declared types")
 
-    def _suits(self, kind: Any, plain: Any) -> bool:
+    def _suits(self, kind: Any, plain: Any, *, is_dump: bool) -> bool:
         """Return whether a part may be an object of `kind`, judged by its tag and by the names of its fields."""
         if not has_shape(kind) or issubclass(kind, enum.Enum) or generic_of(kind) not in self._old_names:
             return True
         if (tag := tag_of(kind)) is not None:
-            found = plain.get(tag.field) if isinstance(plain, dict) else next(iter(plain or ()), None)
-            return bool(found == tag.value)
+            if isinstance(plain, dict):
+                return bool(plain.get(tag.field) == tag.value)
+            return isinstance(plain, list | tuple) and tag.value in plain[:1]
+        old = self._shapes[self._old_names[generic_of(kind)]]
+        if is_dump and old.sort == "fields" and isinstance(plain, dict):  # only a dump has several maps in a union
+            return plain.keys() == old.fields.keys()
         if not (is_model(kind) and isinstance(plain, dict)):
             return True
-        old = self._shapes[self._old_names[generic_of(kind)]]
         literals = (name for name, (text, _) in old.fields.items() if text.startswith("Literal[") and name in plain)
         fields = self._fields_of_dump(kind, plain, old)
         has_fields = fields.keys() >= {name for name in old.fields if name[0] != "_"}

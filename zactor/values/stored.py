@@ -201,7 +201,7 @@ class ValueWriter:
             return _time(value)
         if not self._is_sent and kind in self.classes and (names := _simple_fields(kind)) is not None:  # the fast path
             fields = value.__dict__
-            if tuple(fields) == names:
+            if tuple(fields) == names and not (self._marks_public and former_names_of(kind)):
                 return _TAGS["class"], kind.__module__, kind.__qualname__, self._fields(kind, fields)
         return (_TAGS["unset"], None) if value is msgspec.UNSET else self._object(value)
 

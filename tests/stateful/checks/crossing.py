@@ -219,6 +219,8 @@ class Crossing(NamedTuple):
         is_member = self.sort in ENUMS
         wrapper = Wrapper(*(re.sub(r"\bX\b", "Shade" if is_member else "Item", it) for it in WRAPPERS[self.wrapper]))
         row = TYPES[0 if self.wrapper == "key" else self.type]
+        if self.edit == "another sort of class" and row.type.startswith("defaultdict"):
+            row = TYPES[0]  # a model's dump has no factory, so another sort of class gets an equal dict without one
         offer = None if self.wrapper == "key" else {"cents": 1990}
         item = f'Item(count=7, colour=Shade.GREEN, label="tea", tax=19, offer={offer}, sample={row.example})'
         things = THINGS.format(

@@ -184,7 +184,9 @@ class VersionMatch:
         is_strict = is_basic and not place.is_lenient
         sources = field_sources(theirs, ours, may_go_by_place=not is_strict)
         of_fields = _field_problem(theirs, ours, sources)
-        because = self._encoding_problem(theirs, ours, sources) or of_fields
+        because = of_fields
+        if is_strict or place.is_key or self._writer.is_basic:
+            because = self._encoding_problem(theirs, ours, sources) or of_fields
         if because and is_strict:
             self.refusal = self.refusal or because
             self.field_refusal = self.field_refusal or of_fields
@@ -195,7 +197,7 @@ class VersionMatch:
         if theirs.tag and ours.tag and theirs.tag != ours.tag:
             self.problems.append(f"{theirs.name} is sent with the tag {theirs.tag[1]!r}; keep that tag in {ours.name}")
         mappers = {}
-        is_same = not because and len(sources) == len(theirs.fields)
+        is_same = not because and len(sources) == len(theirs.fields) and theirs.is_positional == ours.is_positional
         for index, source in sources.items():
             field = ours.fields[index]
             written = theirs.fields[source]
@@ -207,7 +209,7 @@ class VersionMatch:
             return unchanged
         described = self._reader.descriptions[present].fields if self._reader.descriptions else ()
         mapper = _ObjectMapper(msgspec.structs.replace(theirs, tag=tag), ours, sources, mappers, described, of_fields)
-        return mapper.of_array if ours.is_positional else mapper.of_map
+        return mapper.of_array if theirs.is_positional else mapper.of_map
 
     def _encoding_problem(self, theirs: TypeEntry, ours: TypeEntry, sources: dict[int, int]) -> str:
         if theirs.is_positional != ours.is_positional:
@@ -310,12 +312,9 @@ class _ObjectMapper(NamedTuple):
     def of_array(self, value: Any) -> Any:
         if not isinstance(value, _ARRAY):
             return value
-        found = self._mapped(dict(enumerate(value[1:] if self.theirs.tag else value)))
-        count = max(found, default=-1) + 1  # the decoder adds the defaults at the end
-        items = (found[index] if index in found else _default_of(self.described[index]) for index in range(count))
-        if self.ours.tag is None:
-            return tuple(items)
-        return (value[0] if self.theirs.tag else self.ours.tag[1], *items)
+        if self.theirs.tag and self.ours.tag:
+            return self._made(dict(enumerate(value[1:])), {self.ours.tag[0]: value[0]})
+        return self._made(dict(enumerate(value[1:] if self.theirs.tag else value)), {})
 
     def of_map(self, value: Any) -> Any:
         if not isinstance(value, dict):
@@ -323,20 +322,26 @@ class _ObjectMapper(NamedTuple):
         given = {index: value[each.name] for index, each in enumerate(self.theirs.fields) if each.name in value}
         if self.problem and not self.ours.reads_other_keys and given.keys() - self.sources.values():
             raise LayoutMismatch(self.problem)
-        result = dict(value)  # a tag stays, and so do the extra values of a model
+        rest = dict(value)  # a tag stays, and so do the extra values of a model
         for index, field in enumerate(self.theirs.fields):
             if index in self.sources.values() or field.was == "" or self.ours.sort != "model":
-                result.pop(field.name, None)
-        return result | {self.ours.fields[index].name: item for index, item in self._mapped(given).items()}
+                rest.pop(field.name, None)
+        return self._made(given, rest)
 
-    def _mapped(self, given: dict[int, Any]) -> dict[int, Any]:
+    def _made(self, given: dict[int, Any], rest: dict[str, Any]) -> Any:
+        """Return the reader's form of the fields that the writer has `given`. `rest` has the writer's other keys."""
         found = {}
         for index, source in self.sources.items():
             if source in given:
                 found[index] = self.mappers[index](given[source])
             elif omitted := self.theirs.fields[source].omitted:
                 found[index] = self.mappers[index](msgspec.msgpack.decode(omitted))
-        return found
+        tag = {self.ours.tag[0]: rest.get(*self.ours.tag)} if self.ours.tag else {}
+        if not self.ours.is_positional:
+            return rest | tag | {self.ours.fields[index].name: item for index, item in found.items()}
+        count = max(found, default=-1) + 1  # the decoder adds the defaults at the end
+        items = (found[index] if index in found else _default_of(self.described[index]) for index in range(count))
+        return (*tag.values(), *items)
 
 
 def field_sources(theirs: TypeEntry, ours: TypeEntry, *, may_go_by_place: bool = False) -> dict[int, int]:
@@ -351,7 +356,8 @@ def field_sources(theirs: TypeEntry, ours: TypeEntry, *, may_go_by_place: bool =
         for name, source in matched_names(written, present).items():
             if (index := list(written).index(source)) not in taken:
                 sources.setdefault(list(present).index(name), index)
-    if may_go_by_place and ours.is_positional and all(index == source for index, source in sources.items()):
+    are_arrays = theirs.is_positional and ours.is_positional
+    if may_go_by_place and are_arrays and all(index == source for index, source in sources.items()):
         for index, (one, other) in enumerate(zip(theirs.fields, ours.fields, strict=False)):
             if "" not in (one.was, other.was):
                 sources[index] = index
