@@ -7,16 +7,15 @@ import enum
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
-from itertools import chain, repeat
+from itertools import chain
 from pathlib import PurePath
-from typing import Any, Literal
+from typing import Any, Literal, Never
 
 import msgspec
 
 from zactor.contracts.model import DeclaredPart
 from zactor.errors import warn_user
 from zactor.values import models, words
-from zactor.values.classes import allows_extra
 from zactor.values.codec import PLAIN
 from zactor.values.fields import tag_of
 from zactor.values.renames import former_names_of
@@ -37,6 +36,11 @@ def rendered(value: Any, annotation: Any = Any) -> Any:
     An object of a subclass shows only the fields of the class in `annotation`, as in FastAPI: the other fields may be
     private.
     """
+    return _rendered(value, [describe_type(annotation)])
+
+
+def _rendered(value: Any, types: list[TypeDescription]) -> Any:
+    """Render a value that has one of `types`. An item of `list[A] | list[B]` may be an `A` or a `B`."""
     kind = value.__class__
     if kind in PLAIN:
         return value
@@ -45,38 +49,47 @@ def rendered(value: Any, annotation: Any = Any) -> Any:
     if isinstance(value, enum.Enum):
         return rendered(value.value)
     if is_model(kind):
-        own = _declared(kind, annotation).own
+        own = _declared(kind, types).own
         dump = value.model_dump if own is kind else partial(own.__pydantic_serializer__.to_python, value)
         return hidden(dump(mode="json", by_alias=True, warnings=False, fallback=rendered))
     if is_struct(kind):
         tag = tag_of(kind)
         shown: dict[str, Any] = {} if tag is None else {tag.field: tag.value}
-        for field in _declared(kind, annotation).fields:
+        for field in _declared(kind, types).fields:
             if (item := getattr(value, field.attribute)) is not msgspec.UNSET:
-                shown[field.name] = rendered(item, field.type.annotation)
+                shown[field.name] = _rendered(item, [field.type])
         return shown
     if isinstance(value, Mapping):
-        arms = describe_type(annotation).arms
-        types = {field.name: field.type.annotation for arm in reversed(arms) for field in arm.fields}
-        if types and not any(map(_is_open, arms)):
-            _warn_of_omitted(next(arm.own for arm in arms if arm.fields), value.keys() - types.keys())
-            value = {key: each for key, each in value.items() if key in types}
-        other = next((arm.parts[1].annotation for arm in arms if arm.sort == "dict"), Any)
-        return {_key(rendered(key)): rendered(each, types.get(key, other)) for key, each in value.items()}
+        return _rendered_map(value, [each for arm in _arms(types) for each in _arms_in_dump(arm)])
     if isinstance(value, list | tuple | set | frozenset | deque):
-        arms = tuple(arm for arm in describe_type(annotation).arms if arm.sort in ("many", "tuple", "named tuple"))
-        declared = min(arms, key=lambda arm: arm.own is not kind).item_types(len(value)) if arms else ()
-        # `map` ends at the shorter input, so `repeat` keeps items that have no declared type.
-        return list(map(rendered, value, chain((each.annotation for each in declared), repeat(Any))))
+        rows = [(_ANY,) * len(value) if arm.sort == "any" else arm.item_types(len(value)) for arm in _arms(types)]
+        return [_rendered(item, [row[at] for row in rows if at < len(row)]) for at, item in enumerate(value)]
     return msgspec.to_builtins(words.plain(value), builtin_types=(bytes,), enc_hook=_as_text)
 
 
-def _declared(kind: type, annotation: Any) -> TypeDescription:
-    """Return the nearest base of a class with fields that `annotation` declares.
+def _rendered_map(value: Mapping[Any, Any], arms: list[TypeDescription]) -> dict[Any, Any]:
+    """Render a mapping without the keys that none of `arms` declares."""
+    keys = [_keys_of(arm) for arm in arms if arm.fields]
+    if keys and not any(map(_is_open, arms)) and (omitted := value.keys() - chain(*keys)):
+        _warn_of_omitted(next(arm.own for arm in arms if arm.fields), omitted)
+        value = {key: item for key, item in value.items() if key not in omitted}
+    of_dicts = [arm.parts[1] for arm in arms if arm.sort == "dict"]
+    return {
+        _key(rendered(key)): _rendered(item, [each[key] for each in keys if key in each] + of_dicts)
+        for key, item in value.items()
+    }
+
+
+def _arms(types: Iterable[TypeDescription]) -> list[TypeDescription]:
+    return list(dict.fromkeys(arm for each in types for arm in each.arms))
+
+
+def _declared(kind: type, types: list[TypeDescription]) -> TypeDescription:
+    """Return the nearest base of a class with fields that one of `types` declares.
 
     A declared base without any field, such as `Message`, hides nothing.
     """
-    arms = {arm.own: arm for arm in describe_type(annotation).arms}
+    arms = {arm.own: arm for arm in _arms(types)}
     nearest = next((arms[base] for base in kind.__mro__ if base in arms), None)
     if nearest is None or not nearest.fields:
         return describe_type(kind)
@@ -126,7 +139,7 @@ def declared_parts(annotation: Any) -> tuple[DeclaredPart, ...]:
 def _arms_in_dump(described: TypeDescription) -> Iterator[TypeDescription]:
     """Yield the arms of a type, with a root model replaced by its root. A model that dumps itself may be anything."""
     for arm in described.arms:
-        if arm.sort == "model" and models.chooses_own_keys(arm.own):
+        if models.chooses_own_keys(arm.own) if arm.sort == "model" else _decorated(arm, "model_serializers"):
             yield _ANY
         elif arm.sort == "model" and arm.own.__pydantic_root_model__:
             yield from _arms_in_dump(arm.fields[0].type)
@@ -136,16 +149,27 @@ def _arms_in_dump(described: TypeDescription) -> Iterator[TypeDescription]:
 
 def _keys_of(described: TypeDescription) -> dict[str, TypeDescription]:
     keys = {field.name: field.type for field in described.fields}
+    if models.has_own_dump(described.own) if described.sort == "model" else _decorated(described, "field_serializers"):
+        keys = dict.fromkeys(keys, _ANY)
     if described.sort == "model":
-        unknown = [*described.own.model_computed_fields, *(keys if models.has_own_dump(described.own) else ())]
-        keys |= dict.fromkeys(unknown, _ANY)
+        excluded = {field.name for field in described.fields if described.own.model_fields[field.attribute].exclude}
+        keys = {name: each for name, each in keys.items() if name not in excluded}
+    keys |= dict.fromkeys(_decorated(described, "computed_fields"), _ANY)
     return keys | {described.tag.field: _ANY} if described.tag else keys
+
+
+def _decorated(described: TypeDescription, sort: str) -> Collection[str]:
+    """Return the names of the methods of a model or a dataclass that have one sort of pydantic's decorators."""
+    return getattr(getattr(described.own, "__pydantic_decorators__", None), sort, ())
 
 
 def _is_open(described: TypeDescription) -> bool:
     """Return whether a value of a type may be a map with any keys."""
     if described.sort in SORTS_WITH_FIELDS:
-        return not described.fields or (described.sort == "model" and allows_extra(described.own))
+        config = getattr(described.own, "model_config" if described.sort == "model" else "__pydantic_config__", {})
+        extra_items = getattr(described.own, "__extra_items__", None)  # of a `TypedDict`
+        has_extra_items = extra_items not in (None, Never) and not repr(extra_items).endswith("NoExtraItems")
+        return not described.fields or config.get("extra") == "allow" or has_extra_items
     return described.sort in ("any", "dict") or described.own is object
 
 

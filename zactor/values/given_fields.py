@@ -68,7 +68,7 @@ def _parts_by_key(value: Any, plain: dict[Any, Any]) -> Mapping[Any, Any] | None
         if described.sort != "model" or field.attribute in value.model_fields_set:
             parts |= dict.fromkeys((field.name, field.attribute), getattr(value, field.attribute, None))
             parts |= _by_aliases(getattr(info, "validation_alias", None), parts[field.name])
-    if described.sort == "model" and (allows_extra(kind) or _may_have_renamed_keys(value, plain)):
+    if described.sort == "model" and (allows_extra(kind) or _may_have_used_other_keys(value, plain)):
         return dict.fromkeys(plain) | parts
     return parts
 
@@ -80,7 +80,11 @@ def _by_aliases(alias: Any, part: Any) -> dict[Any, Any]:
     return paths | {each: part for each in choices if isinstance(each, str)}
 
 
-def _may_have_renamed_keys(model: Any, plain: dict[Any, Any]) -> bool:
-    """Return whether a validator has seen the raw input, and the model has a set field for each key."""
+def _may_have_used_other_keys(model: Any, plain: dict[Any, Any]) -> bool:
+    """Return whether a validator has seen the raw input, and has made a field for which the input has no key."""
     validators = model.__pydantic_decorators__.model_validators.values()
-    return len(model.model_fields_set) >= len(plain) and any(each.info.mode != "after" for each in validators)
+    return any(each.info.mode != "after" for each in validators) and any(
+        plain.keys().isdisjoint([name, *_by_aliases(field.validation_alias, None)])
+        for name, field in type(model).model_fields.items()
+        if name in model.model_fields_set
+    )

@@ -100,7 +100,9 @@ def first_error(problem: Any) -> tuple[tuple[str | int, ...], str]:
 def is_of_other_type(problem: Any) -> bool:
     """Return whether pydantic's `ValidationError` is about an unknown key, a missing key, or a tag."""
     keys = ("extra_forbidden", "unexpected_keyword_argument", "missing", "literal_error")
-    return any(each["type"] in keys for each in problem.errors())
+    first, *others = problem.errors()
+    is_choice = first["type"] == "literal_error" and " or " in first.get("ctx", {}).get("expected", "")  # as an enum
+    return any(each["type"] in keys for each in (others if is_choice else [first, *others]))
 
 
 @functools.lru_cache(maxsize=4096)

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
 import msgspec
 import pydantic
 import pytest
+import typing_extensions
 from msgspec import UNSET, UnsetType
 from pydantic import BaseModel, Field
 
@@ -49,6 +50,7 @@ class Refund(BaseModel):
 class PartRefund(BaseModel):
     order: int
     amount: Decimal = Field(gt=0, alias="cents")
+    currency: Literal["EUR", "USD"] = "EUR"
 
 
 class Batch(BaseModel):
@@ -83,6 +85,15 @@ class Legacy(BaseModel):
         return {"order": given["number"]}
 
 
+class Joined(BaseModel):
+    reference: str
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def joined(cls, given):
+        return {"reference": "{shop}-{order}".format(**given)}
+
+
 PART = {"order": 7, "cents": 100}
 
 
@@ -98,6 +109,7 @@ PART = {"order": 7, "cents": 100}
         (Refund | Voucher, {"order": 7, "kind": "cash"}, Refund),
         (Refund | Legacy, PART, Refund),
         (Legacy | dict, {"number": 7}, Legacy),
+        (Joined | Refund, {"shop": "a", "order": 7}, Joined),
         (Return | PartRefund, PART, PartRefund),
         (Batch | PartBatch, {"refunds": [PART]}, PartBatch),
         (Annotated[Refund | Receipt, "note"] | PartRefund, PART, PartRefund),
@@ -116,6 +128,11 @@ def test_a_wrong_amount_does_not_make_a_whole_refund():
     warnings = []
     assert Converter(tolerated=warnings).value(Refund | PartRefund, wrong) == Refund(order=7)
     assert [each.path for each in warnings] == [("cents",)]
+
+
+def test_a_wrong_choice_of_a_literal_does_not_make_a_whole_refund():
+    with pytest.raises(WrongField, match="'EUR' or 'USD'"):
+        posted(Refund | PartRefund, PART | {"currency": "GBP"})
 
 
 # --- fields that a caller has left out
@@ -208,6 +225,30 @@ class Computed(Profile):
         return "private"
 
 
+@pydantic.dataclasses.dataclass
+class ComputedUser(User):
+    @pydantic.computed_field
+    def note(self) -> str:
+        return "private"
+
+
+class Excluded(Profile):
+    note: str = Field("", exclude=True)
+
+
+class ExtraRow(typing_extensions.TypedDict, extra_items=str):
+    name: str
+
+
+class UsualRow(typing_extensions.TypedDict):
+    name: str
+
+
+@pydantic.with_config({"extra": "allow"})
+class OpenRow(typing_extensions.TypedDict):
+    name: str
+
+
 ROW = {"name": "Ada", "note": "private"}
 
 WRAPPERS = [
@@ -232,7 +273,8 @@ def route_of(kind):
 @pytest.mark.parametrize(("wrap_type", "wrap"), WRAPPERS)
 @pytest.mark.parametrize(
     ("kind", "has_note"),
-    [(each, False) for each in (User, Row, Profile, pydantic.RootModel[Profile])]
+    [(each, False) for each in (User, Row, UsualRow, Profile, Excluded, pydantic.RootModel[Profile])]
+    + [(each, True) for each in (ComputedUser, ExtraRow, OpenRow)]
     + [(each, True) for each in (Open, Derived, Computed, User | StoredUser, User | dict[str, str], Any)],
 )
 def test_a_dict_in_place_of_a_class_shows_only_the_declared_fields(kind, has_note, wrap_type, wrap, events):
@@ -252,6 +294,11 @@ def test_a_dict_in_place_of_a_class_shows_only_the_declared_fields(kind, has_not
 def test_the_nodes_process_omits_and_names_them_too(value, kind):
     with pytest.warns(UserWarning, match=f"{kind.__name__} lacks: note$"):
         assert rendered([value], list[kind]) == [{"name": "Ada"}]
+
+
+@pytest.mark.parametrize(("wrap_type", "wrap"), WRAPPERS)
+def test_an_answer_may_have_the_keys_of_a_later_type_of_a_union(wrap_type, wrap):
+    assert rendered(wrap(ROW), wrap_type(Row) | wrap_type(dict)) == wrap(ROW)
 
 
 # --- strings for bytes
