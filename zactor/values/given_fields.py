@@ -3,6 +3,9 @@
 A model's dump has all fields, so its receiver takes them all for set, and `exclude_unset` omits nothing. The stored
 form knows the difference, but is slower, and recordings compare the bytes of each message. So only the models of a
 caller who has left out a field travel in the stored form. Their set of fields is a `GivenFields`.
+
+Unlike a dump, the stored form names classes, and converts no value. So a model that could have travelled as a dump has
+a `types_checksum`, and a receiver whose types no longer fit reads it as that dump.
 """
 
 from __future__ import annotations
@@ -11,9 +14,12 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from zactor.system.checksum import crc32c
 from zactor.values.classes import GivenFields, allows_extra
+from zactor.values.models import GivenDump, adapter_of
 from zactor.values.secret import parts_in
 from zactor.values.shapes import cached_by_type, is_model
+from zactor.values.stored import FieldDump
 from zactor.values.type_descriptions import describe_type
 
 MODELS_MAX = 10_000
@@ -36,6 +42,36 @@ def keep_given_fields(message: Any) -> None:
 def _has_model_with_defaults(kind: Any) -> bool:
     models = (each for each in describe_type(kind).walk() if each.sort == "model")
     return any(not field.is_required for model in models for field in model.fields)
+
+
+@cached_by_type
+def types_checksum(kind: Any) -> int:
+    """Return a checksum of the names of all types and fields within a model."""
+    names = [
+        (getattr(each.own, "__name__", ""), [field.name for field in each.fields])
+        for each in describe_type(kind).walk()
+    ]
+    return crc32c(repr(names).encode())
+
+
+def given_dump(fields: dict[str, Any], more: dict[str, Any]) -> GivenDump:
+    """Return the dump of a model from its stored parts. A renamed field also appears under its former name."""
+    names = {was: name for name, was in more.get("was", {}).items() if was} | {name: name for name in fields}
+    dump = GivenDump({key: _dumped(fields[name]) for key, name in names.items() if name[0] != "_"})
+    dump.given = {key for key, name in names.items() if name in more.get("set", fields)}
+    return dump
+
+
+def _dumped(value: Any) -> Any:
+    if value.__class__ is GivenDump:
+        return value
+    if value.__class__ is FieldDump:
+        return value.plain
+    if isinstance(value, Mapping):
+        return {_dumped(key): _dumped(item) for key, item in value.items()}
+    if isinstance(value, list | tuple | set | frozenset | deque):
+        return list(map(_dumped, value))
+    return value if isinstance(value, float | bytes) else adapter_of(Any).dump_python(value, mode="json")
 
 
 def ignored_keys(value: Any, plain: Any, path: KeyPath) -> Iterator[KeyPath]:

@@ -22,7 +22,7 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
-from zactor.values.classes import allows_extra, made, model_of
+from zactor.values.classes import GivenFields, allows_extra, made, model_of
 from zactor.values.comparing import COLLECTIONS, same
 from zactor.values.renames import former_names_of
 from zactor.values.rules import parts_of_schema
@@ -43,6 +43,22 @@ _TEXTS = (datetime.datetime, decimal.Decimal, datetime.date, uuid.UUID)
 
 class Ambiguous(ValueError):
     """A received object has an unknown field, and lacks a declared field. The field may have been renamed."""
+
+
+class GivenDump(dict[str, Any]):
+    """The dump of a caller's model. `given` has the keys that the caller has given: see `given_fields.py`."""
+
+    given: set[str]
+
+
+def _with_given(model: Any, plain: Any) -> Any:
+    """Let a model that was made from a `GivenDump` know which of its fields are set."""
+    if plain.__class__ is GivenDump:
+        former = former_names_of(model.__class__)
+        left_out = plain.keys() - plain.given
+        given = (name for name in model.model_fields_set if left_out.isdisjoint((name, former.get(name))))
+        object.__setattr__(model, "__pydantic_fields_set__", GivenFields(given))
+    return model
 
 
 def check_names(kind: type, left: list[str], missing: list[str]) -> None:
@@ -170,11 +186,11 @@ def usual_fields(kind: Any) -> dict[str, Any] | None:
 def from_dump(kind: Any, plain: Any) -> Any:
     """Rebuild a model from another process's dump, by its fields' types, or else by validation. Raises ValueError."""
     try:
-        return _model(kind, plain, is_trial=False)
+        return _with_given(_model(kind, plain, is_trial=False), plain)
     except Ambiguous:
         raise
     except (ValueError, TypeError):  # the sender has zactor 0.1.0, or another version of the class
-        return validated(kind, plain)
+        return _with_given(validated(kind, plain), plain)
 
 
 def from_stored_dump(kind: Any, plain: Any) -> Any:
@@ -286,7 +302,7 @@ def _value(annotation: Any, plain: Any, is_trial: bool) -> Any:
                 return _value(arm, plain, is_trial)
         raise ValueError("it has none of its types")
     if is_model(own):
-        return _model(own, plain, is_trial=is_trial)
+        return _with_given(_model(own, plain, is_trial=is_trial), plain)
     if is_struct(own) and isinstance(plain, dict):
         declared = types_of(kind).items()
         return made(own, {name: _value(type_, plain[name], is_trial) for name, type_ in declared if name in plain})

@@ -40,6 +40,7 @@ from zactor.values.classes import (
     without_imports,
 )
 from zactor.values.comparing import COLLECTIONS, fits, same
+from zactor.values.given_fields import types_checksum
 from zactor.values.nested_arrays import current_piece
 from zactor.values.origins import module_for_receiver
 from zactor.values.plain import (
@@ -227,10 +228,10 @@ class _PackBuilder:
         return value.isoformat() if kind is datetime.datetime else value  # msgpack has no offsets
 
     def _model(self, kind: Any, value: Any) -> Any:
-        if self._is_message and value.__class__ is kind and value.__pydantic_fields_set__.__class__ is GivenFields:
-            with contextlib.suppress(Unkeepable):
-                return self._exact(kind, value)
         if value.__class__ is kind and (found := models.exact_dump(value)) is not None:
+            if self._is_message and value.__pydantic_fields_set__.__class__ is GivenFields:
+                with contextlib.suppress(Unkeepable):
+                    return Ext(DECLARED, _GivenWriter(self._reader).dumps(value))
             (dump,) = found
             return dump
         return self._exact(kind, value) if fits(kind, value) else self._checked(kind, value)
@@ -363,6 +364,14 @@ class _SentWriter(stored.ValueWriter):
         module = module_for_receiver(kind, self._declared)
         _, name = super()._name(kind)
         return module, name
+
+
+class _GivenWriter(_SentWriter):
+    """Writes a model that has an exact dump, and needs the stored form only for its set fields."""
+
+    def _beside_fields(self, value: Any) -> dict[str, Any]:
+        more = super()._beside_fields(value)
+        return more | {"types": types_checksum(value.__class__)} if is_model(value.__class__) else more
 
 
 def _with_fields(fields: list[tuple[str, Pack]], value: Any) -> Any:

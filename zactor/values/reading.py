@@ -25,6 +25,7 @@ from zactor.values import arrays, classes, models, stored
 from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
 from zactor.values.comparing import fits
 from zactor.values.fields import tag_of
+from zactor.values.given_fields import given_dump, types_checksum
 from zactor.values.members import labelled_member
 from zactor.values.plain import Decode, decode_any, extension, simple_of, unchanged
 from zactor.values.renames import former_names_of, matched_names
@@ -192,7 +193,22 @@ class ValueReader:
 
     def of_stored(self, content: bytes) -> Any:
         """Decode a value in the stored form, with the classes that `find` returns. Raises ValueError."""
-        return stored.loads(content, unchanged, make=self._object)
+        try:
+            return stored.loads(content, unchanged, make=self._object)
+        except ValueError:
+            with contextlib.suppress(ValueError):
+                if (dump := stored.loads(content, unchanged, make=self._part_of_dump)).__class__ is models.GivenDump:
+                    return dump  # `value_of` makes the declared model of it
+            raise
+
+    def _part_of_dump(self, each: stored.StoredObject) -> Any:
+        """Read an object within a caller's model whose classes have changed: see `given_fields.py`."""
+        more = each.more or {}
+        if "types" in more:
+            dump = given_dump(each.fields, more)
+            return dump["root"] if dump.keys() == {"root"} else dump
+        is_numbered = "member" in more and not isinstance(each.fields["value"], str)  # only its class knows its meaning
+        return self._object(each) if is_numbered else self._object_or_fields(each)
 
     def _object(self, each: stored.StoredObject) -> Any:
         """Make an object that was sent. Raises `Ambiguous` if the sender's class may have a field by another name."""
@@ -200,6 +216,8 @@ class ValueReader:
         if issubclass(kind, enum.Enum):
             label = each.fields.get("label")
             return kind(each.fields["value"]) if label is None else labelled_member(kind, each.fields["value"], label)
+        if each.more and "types" in each.more and each.more.pop("types") != types_checksum(kind):
+            _check_types(kind, each.fields)
         names = field_names(kind)
         if names is None or (is_model(kind) and each.more is None) or tuple(each.fields) == names:
             return stored.object_of(each, kind)
@@ -282,6 +300,16 @@ class ValueReader:
             raise problem
         fields = {name: self.part(types[name], parts[key]) for name, key in keys.items() if key in parts}
         return classes.made_as_by_msgspec(own, fields) if dataclasses.is_dataclass(own) else own(**fields)
+
+
+def _check_types(kind: Any, fields: dict[str, Any]) -> None:
+    """Raise ValueError if a field that another version of a model has sent needs a conversion."""
+    for name, declared in types_of(kind).items():
+        written = name if name in fields else former_names_of(kind).get(name, "")
+        if written not in fields:
+            continue
+        if not fits(declared, fields[written]) or concrete(declared) not in (None, type(fields[written])):
+            raise ValueError(f"{kind.__name__}.{name} was sent with another type; let the receiver take both")
 
 
 def _converted(value: Any, annotation: Any) -> Any:

@@ -87,6 +87,7 @@ class StoredObject(NamedTuple):
     - `attributes`: the attributes beside the fields.
     - `set`: the fields of a model that were set explicitly.
     - `given`: True if `set` is a `GivenFields`.
+    - `types`: the `types_checksum` of a model that was sent in place of its dump.
     - `arguments`: the type arguments of a generic model.
     - `member`: True for a member of an enum. For another process, `fields` also has a `label`: see `members.py`.
     - `was`: the former names of the fields, for another process.

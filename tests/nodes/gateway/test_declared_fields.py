@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import sys
+import types
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
@@ -182,6 +184,57 @@ def test_exclude_unset_knows_what_the_caller_left_out(way):
 @pytest.mark.parametrize("message", [Rename(), Patch(count=1), Patch(name="a"), Patch(address=Address(city="b"))])
 def test_a_field_of_a_message_may_stay_unset(message):
     assert sent(posted(type(message), rendered(message))) == message
+
+
+ORDERS = """
+from decimal import Decimal
+from enum import Enum
+from pydantic import BaseModel, HttpUrl
+from zactor import Message
+
+Size = Enum("Size", {"SMALL": "s"})
+
+class Line(BaseModel):
+    size: str
+    price: int
+    link: HttpUrl
+    note: str = ""
+
+class Order(BaseModel):
+    lines: list[Line]
+    note: str = ""
+
+class Place(Message[None]):
+    order: Order | None
+"""
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        ("Order", "Sale"),
+        ("Line", "Item"),
+        ("size: str", "size: Size"),
+        ("price: int", "price: Decimal"),
+        ("list[Line]", "tuple[Line, ...]"),
+    ],
+)
+def test_a_callers_model_follows_the_changes_that_a_dump_follows(change, monkeypatch):
+    def version(source):
+        monkeypatch.setitem(sys.modules, "orders", module := types.ModuleType("orders"))
+        exec(source, vars(module))
+        return module.Place
+
+    body = {"order": {"lines": [{"size": "s", "price": 5, "link": "https://shop.example/"}]}}
+    old = version(ORDERS)
+    content = encoded(packed(posted(old, body), old))
+    new = version(ORDERS.replace(*change))
+
+    arrived = read(decoder(new), new, content)
+
+    expected = posted(new, body)
+    assert repr(arrived) == repr(expected)
+    assert sent(arrived).order.model_dump(exclude_unset=True) == expected.order.model_dump(exclude_unset=True)
 
 
 # --- answers
