@@ -63,7 +63,7 @@ def is_possible() -> bool:
 
 def client() -> AsyncClient:
     """Return a new client of the actor's own topology, for `async with`."""
-    return _ApplicationClient(_OwnBooks(*_caller()))
+    return _SidecarClient(_OwnBooks(*_caller()))
 
 
 def gateway_client() -> GatewayClient:
@@ -131,12 +131,9 @@ class _SidecarClient(AsyncClient):
         super()._look()
         self._looked_ns = ENDLESS_NS  # its book is never stale
 
-
-class _ApplicationClient(_SidecarClient):
-    """The client of a web application, which passes on the models that its callers have filled in."""
-
     def _resolve(self, node: Any, message: object, what: Right) -> Any:
-        keep_given_fields(message)
+        if message.__class__ is not Opaque:  # a web application passes on the models that its callers have filled in
+            keep_given_fields(message)
         return super()._resolve(node, message, what)
 
 
