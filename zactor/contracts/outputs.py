@@ -149,7 +149,11 @@ def _arms_in_dump(described: TypeDescription) -> Iterator[TypeDescription]:
 
 def _keys_of(described: TypeDescription) -> dict[str, TypeDescription]:
     keys = {field.name: field.type for field in described.fields}
-    if models.has_own_dump(described.own) if described.sort == "model" else _decorated(described, "field_serializers"):
+    if (
+        models.has_serializers(described.own)
+        if described.sort == "model"
+        else _decorated(described, "field_serializers")
+    ):
         keys = dict.fromkeys(keys, _ANY)
     if described.sort == "model":
         excluded = {field.name for field in described.fields if described.own.model_fields[field.attribute].exclude}

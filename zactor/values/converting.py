@@ -31,7 +31,7 @@ from zactor.errors import Refused, UserError
 from zactor.units import ByteSize, Duration, Nanoseconds, Unit, parse_duration
 from zactor.values import arrays, classes, models, rules
 from zactor.values.fields import has_named_fields, is_collection, limits_of, tag_of, union_arms
-from zactor.values.given_fields import ignored_keys
+from zactor.values.given_fields import declared_keys, ignored_keys
 from zactor.values.reading import concrete, value_of
 from zactor.values.secret import BLANK, holds_secret
 from zactor.values.shapes import (
@@ -73,19 +73,13 @@ _STANDARD_MODULES = ("builtins", "datetime", "uuid", "typing", "collections.abc"
 class WrongValueError(Exception):
     """A plain value does not fit its declared type. `path` has the keys and indexes of the wrong part.
 
-    `got` is msgspec's own wording of the problem, or "" if msgspec did not find the problem. `is_of_key` says that
-    the last key of the path is unknown, or is a tag that names another type.
+    `got` is msgspec's own wording of the problem, or "" if msgspec did not find the problem.
     """
 
-    def __init__(self, path: FieldPath, message: str, got: str = "", *, is_of_key: bool = False) -> None:
+    def __init__(self, path: FieldPath, message: str, got: str = "") -> None:
         super().__init__(message)
         self.path = path
         self.got = got
-        self.is_of_key = is_of_key
-
-    def is_about_value_at(self, path: FieldPath) -> bool:
-        """Return whether the type knows the key at `path`, and has refused something in its value."""
-        return self.path[: len(path)] == path and not (self.is_of_key and self.path == path)
 
     def as_warning(self) -> str:
         """Return the text of an error that was tolerated."""
@@ -93,10 +87,10 @@ class WrongValueError(Exception):
 
 
 class RereadValue(WrongValueError):
-    """A text or a number for which zactor 0.4.0 has chosen another type of a union."""
+    """A warning about a union's choice: zactor 0.4.0 has chosen another type, or the type ignores a field."""
 
     def as_warning(self) -> str:
-        """Return the text as it is: here zactor does not act as earlier versions did."""
+        """Return the text as it is, since no error was tolerated."""
         return str(self)
 
 
@@ -128,7 +122,7 @@ class Converter:
     tolerated: list[WrongValueError] | None = None
     """Gets the errors that zactor 0.4.0 has overlooked. With None, they are raised like all others."""
     reread: list[RereadValue] | None = None
-    """Gets the numbers for which a gateway of zactor 0.4.0 has chosen an earlier type of their union."""
+    """Gets a gateway's warnings about the choices of unions."""
     has_whole_floats: bool = False
     """Whether `5.0` counts as 5 for a `NewType` or an alias of a quantity, as it does at a gateway."""
 
@@ -202,26 +196,26 @@ class Converter:
                 if not fitting[-1].ignored:
                     break
             if fitting:
-                return self._least_lossy(fitting, errors, plain, path)
+                return self._least_lossy(annotation, fitting, plain, path)
         # The writer probably meant the type whose tag fits, and in which the conversion came furthest.
         of_tags = {(*path, tag.field) for tag in tags}
         raise max(errors, key=lambda each: (each.path not in of_tags, len(each.path)))
 
-    def _least_lossy(
-        self, fitting: list[_FittingArm], errors: list[WrongValueError], plain: Any, path: FieldPath
-    ) -> Any:
-        """Return the first value that ignores the fewest keys.
+    def _least_lossy(self, union: Any, fitting: list[_FittingArm], plain: Any, path: FieldPath) -> Any:
+        """Return the first value that ignores the fewest keys, and warn if the union declares such a key elsewhere.
 
-        If another type has refused the value of such a key, the caller has meant that type. Else a part refund with a
-        wrong amount would become a whole refund.
+        That is no error, since a model may be meant for the input that another one refuses, as with pydantic.
         """
         best = min(fitting, key=lambda each: len(each.ignored))
-        given = [key for key in best.ignored if _part_at(plain, key[len(path) :]) is not None]
-        meant = [each for each in errors if any(each.is_about_value_at(key) for key in given)]
+        given = {key[-1] for key in best.ignored if _part_at(plain, key[len(path) :]) is not None}
+        warnings = []
+        for name in sorted(declared_keys(union) & given) if given else ():
+            cause = f"{name} is ignored, since the input does not fit the type of the union that has this field"
+            warnings.append(RereadValue(path, f'{cause}; to refuse such input, give the models extra="forbid"'))
         if self.tolerated is not None:
-            self.tolerated.extend([*best.tolerated, *meant])
-        elif meant:
-            raise meant[0]
+            self.tolerated.extend([*best.tolerated, *warnings])
+        elif self.reread is not None:
+            self.reread.extend(warnings)
         return best.value
 
     def _object(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
@@ -268,7 +262,7 @@ class Converter:
                 text = f"{own.__name__} has no field {word(key)}.{hint or f' It has: {_listed(names)}.'}"
             else:
                 text = f"unknown field.{hint or f' {own.__name__} has: {_listed(names)}'}"
-            raise WrongValueError((*path, str(key)), text, is_of_key=True)
+            raise WrongValueError((*path, str(key)), text)
         return plain
 
     def _collection(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
@@ -344,7 +338,7 @@ class Converter:
             return rules.validated(annotation, plain)
         except ValueError as problem:
             steps, because = rules.first_error(problem)
-            raise WrongValueError((*path, *steps), because, is_of_key=rules.is_of_other_type(problem)) from None
+            raise WrongValueError((*path, *steps), because) from None
 
     def _for_pydantic(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         try:
@@ -663,7 +657,7 @@ def _check_tag(own: Any, plain: Any, path: FieldPath, *, is_required: bool) -> N
     if tag is None or not isinstance(plain, dict):
         return
     if plain.get(tag.field) != tag.value and (is_required or tag.field in plain):
-        raise WrongValueError((*path, tag.field), f"expected {tag.value!r}", is_of_key=True)
+        raise WrongValueError((*path, tag.field), f"expected {tag.value!r}")
 
 
 # --- types

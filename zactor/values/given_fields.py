@@ -74,6 +74,17 @@ def _dumped(value: Any) -> Any:
     return value if isinstance(value, float | bytes) else adapter_of(Any).dump_python(value, mode="json")
 
 
+@cached_by_type
+def declared_keys(kind: Any) -> set[str]:
+    """Return the names and the aliases of all fields within a type."""
+    keys: set[str] = set()
+    for each in describe_type(kind).walk():
+        keys.update(field.name for field in each.fields)
+        for info in getattr(each.own, "__pydantic_fields__", {}).values():
+            keys.update(_by_aliases(info.validation_alias, None))
+    return keys
+
+
 def ignored_keys(value: Any, plain: Any, path: KeyPath) -> Iterator[KeyPath]:
     """Yield the path of each key in the input `plain` that is in no field of the converted `value`."""
     if getattr(value.__class__, "__pydantic_root_model__", False):

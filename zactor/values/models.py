@@ -180,7 +180,7 @@ def _is_usual_model(kind: Any) -> Callable[[Any], bool]:
 def usual_fields(kind: Any) -> dict[str, Any] | None:
     """Return the types of a model's fields; None if the model has private, extra or root values, or its own dump."""
     has_more = kind.__private_attributes__ or kind.__pydantic_root_model__ or allows_extra(kind)
-    return None if has_more or has_own_dump(kind) else types_of(kind)
+    return None if has_more or _has_own_dump(kind) else types_of(kind)
 
 
 def from_dump(kind: Any, plain: Any) -> Any:
@@ -207,7 +207,7 @@ def from_stored_dump(kind: Any, plain: Any) -> Any:
             raise problem from None
         return model
     with contextlib.suppress(ValueError, TypeError):
-        if not has_own_dump(kind) and (again := dump_of(model)) != plain:
+        if not _has_own_dump(kind) and (again := dump_of(model)) != plain:
             fields, _ = _fields(kind, plain, is_trial=False)
             changed = [name for name in fields if not isinstance(again, dict) or again.get(name) != plain.get(name)]
             vars(model).update({name: fields[name] for name in changed or fields})
@@ -223,7 +223,7 @@ def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
     known = usual_fields(kind)
     if known is not None and plain.__class__ is dict and plain.keys() == known.keys():
         return model_of(kind, {name: _value(type_, plain[name], is_trial) for name, type_ in known.items()})
-    if has_own_dump(kind) or kind.__private_attributes__:
+    if _has_own_dump(kind) or kind.__private_attributes__:
         if is_trial and _has_validators(kind):
             raise ValueError(
                 "cannot send this pydantic model in the form that pydantic serializes: the receiver would run the "
@@ -340,10 +340,15 @@ def field_adapter(kind: Any, name: str) -> Any:
 
 
 @functools.lru_cache(maxsize=4096)
-def has_own_dump(kind: Any) -> bool:
+def _has_own_dump(kind: Any) -> bool:
     """Return whether a model has serializers or options that change its dump, so that only pydantic can read it."""
+    return any(map(kind.model_config.get, _JSON_OPTIONS)) or has_serializers(kind)
+
+
+def has_serializers(kind: Any) -> bool:
+    """Return whether functions of the user or of an annotation write parts of a model's dump."""
     decorators = kind.__pydantic_decorators__
-    if decorators.field_serializers or decorators.model_serializers or any(map(kind.model_config.get, _JSON_OPTIONS)):
+    if decorators.field_serializers or decorators.model_serializers or kind.model_config.get("json_encoders"):
         return True
     waiting = [part for field in kind.model_fields.values() for part in (field.annotation, *field.metadata)]
     for part in waiting:  # the list grows during the loop

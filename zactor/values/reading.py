@@ -216,8 +216,11 @@ class ValueReader:
         if issubclass(kind, enum.Enum):
             label = each.fields.get("label")
             return kind(each.fields["value"]) if label is None else labelled_member(kind, each.fields["value"], label)
-        if each.more and "types" in each.more and each.more.pop("types") != types_checksum(kind):
-            _check_types(kind, each.fields)
+        if each.more and "types" in each.more:
+            if self.declared and kind not in self.declared:
+                raise ValueError(f"a {kind.__name__} was sent, which the receiver's class does not declare")
+            if each.more.pop("types") != types_checksum(kind):
+                _check_types(kind, each.fields)
         names = field_names(kind)
         if names is None or (is_model(kind) and each.more is None) or tuple(each.fields) == names:
             return stored.object_of(each, kind)
@@ -308,7 +311,8 @@ def _check_types(kind: Any, fields: dict[str, Any]) -> None:
         written = name if name in fields else former_names_of(kind).get(name, "")
         if written not in fields:
             continue
-        if not fits(declared, fields[written]) or concrete(declared) not in (None, type(fields[written])):
+        usual = float if declared is float else concrete(declared)
+        if not fits(declared, fields[written]) or usual not in (None, type(fields[written])):
             raise ValueError(f"{kind.__name__}.{name} was sent with another type; let the receiver take both")
 
 

@@ -97,14 +97,6 @@ def first_error(problem: Any) -> tuple[tuple[str | int, ...], str]:
     return tuple(first["loc"]), text[:1].lower() + text[1:]
 
 
-def is_of_other_type(problem: Any) -> bool:
-    """Return whether pydantic's `ValidationError` is about an unknown key, a missing key, or a tag."""
-    keys = ("extra_forbidden", "unexpected_keyword_argument", "missing", "literal_error")
-    first, *others = problem.errors()
-    is_choice = first["type"] == "literal_error" and " or " in first.get("ctx", {}).get("expected", "")  # as an enum
-    return any(each["type"] in keys for each in (others if is_choice else [first, *others]))
-
-
 @functools.lru_cache(maxsize=4096)
 def _is_strict(adapter: Any) -> bool:
     return any(part.get("strict") is True for part in parts_of_schema(adapter.core_schema, skipped="strict_schema"))

@@ -20,7 +20,7 @@ from nodes.gateway.catalog import MessageRoute
 from nodes.gateway.service import plain_here
 from zactor import Message
 from zactor.contracts.describe import _contract
-from zactor.contracts.inputs import WrongField, accepted
+from zactor.contracts.inputs import accepted
 from zactor.contracts.outputs import rendered
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.queries.descriptions import FieldArgument, built
@@ -121,20 +121,18 @@ def test_a_union_takes_the_first_model_that_ignores_the_fewest_keys(union, plain
     assert type(Converter(is_written=is_written).value(union, plain)) is chosen
 
 
-def test_a_wrong_amount_does_not_make_a_whole_refund():
-    wrong = {"order": 7, "cents": -1}
-    with pytest.raises(WrongField, match="greater than 0") as refused:
-        posted(Refund | PartRefund, wrong)
-    assert refused.value.path == ("cents",)
+class Refunding(Message[None]):
+    what: Refund | PartRefund
+
+
+@pytest.mark.parametrize("wrong", [{"order": 7, "cents": -1}, {"order": 7, "currency": "GBP"}])
+def test_a_field_that_only_a_refusing_model_has_is_not_ignored_without_a_word(wrong):
+    with pytest.warns(UserWarning, match=f"Refunding.what: {[*wrong][-1]} is ignored"):
+        assert posted(Refunding, {"what": wrong}).what == Refund(order=7)
 
     warnings = []
-    assert Converter(tolerated=warnings).value(Refund | PartRefund, wrong) == Refund(order=7)
-    assert [each.path for each in warnings] == [("cents",)]
-
-
-def test_a_wrong_choice_of_a_literal_does_not_make_a_whole_refund():
-    with pytest.raises(WrongField, match="'EUR' or 'USD'"):
-        posted(Refund | PartRefund, PART | {"currency": "GBP"})
+    assert Converter(tolerated=warnings).value(Refund | PartRefund, wrong | {"note": 1}) == Refund(order=7)
+    assert len(warnings) == 1
 
 
 # --- fields that a caller has left out
@@ -214,6 +212,11 @@ class Place(Message[None]):
     [
         ("Order", "Sale"),
         ("Line", "Item"),
+        ("price: int", "price: float"),
+        (
+            "class Place(Message[None]):\n    order: Order",
+            "class Sale(Order): ...\nclass Place(Message[None]):\n    order: Sale",
+        ),
         ("size: str", "size: Size"),
         ("price: int", "price: Decimal"),
         ("list[Line]", "tuple[Line, ...]"),
