@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import re
 import sys
 import warnings
 from types import FrameType
@@ -301,3 +302,52 @@ def place_of_caller() -> str:
     if frame is None or str(frame.f_globals.get("__name__")).startswith(("asyncio.", "threading")):
         return ""
     return f"{frame.f_code.co_filename}:{frame.f_lineno}: "
+
+
+# --- texts that other code recognises. They are sent and stored, and older versions write them too: keep their words.
+_UNSENDABLE = "its answer cannot be sent"
+
+
+def raised_text(actor: str, error: BaseException, text: str) -> str:
+    """Describe an exception of an actor, as in `store: KeyError: 7`."""
+    return f"{actor}: {type(error).__name__}: {text}"
+
+
+def raised_class(text: str) -> str:
+    """Return the name of the exception's class in a `raised_text`."""
+    return text.partition(": ")[2].partition(":")[0].partition(" ")[0]
+
+
+def is_caused_by(failure: ActorFailed, kind: type[BaseException]) -> bool:
+    """Return whether a failure has the `raised_text` of such an exception, also from an actor further down a chain."""
+    return f": {kind.__name__}: " in str(failure)
+
+
+def unsendable_text(actor: str, reason: object) -> str:
+    """Say that an actor has handled a request, but that its answer cannot be sent."""
+    return f"{actor}: {_UNSENDABLE}: {reason}"
+
+
+def is_unsendable_text(text: str) -> bool:
+    """Return whether an error is about the answer, and not about the request."""
+    return _UNSENDABLE in text
+
+
+def parked_text(address: str, place: str = "") -> str:
+    """Return the beginning of each error that says that an actor is parked. `place` is a line of its source."""
+    return f"{address} is parked at {place}" if place else f"{address} is parked"
+
+
+def is_parked_text(text: str, address: str) -> bool:
+    """Return whether an error says that the actor of this address is parked."""
+    return text.startswith(parked_text(address))
+
+
+def parked_answer(address: str, place: str, error: str) -> str:
+    """Return the text for those who wait for the result of a parked actor."""
+    return f"{parked_text(address, place)}, see `zactor lost`: {error}"
+
+
+def without_parked_place(text: str) -> str:
+    """Remove the place from each `parked_answer` within a text."""
+    return re.sub(r"(?<= is parked) at \S+(?=, see)", "", text)

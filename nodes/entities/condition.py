@@ -12,6 +12,9 @@ from .copyfolder import CopyFolder
 from .interfaces import CopyHost
 from .reports import CopyReport, Flaw
 
+RESTORE_ADVICE = "; restore a backup"
+"""Begins the advice in the error about an only copy that is damaged. The report of the copy leaves the advice out."""
+
 SHARD_SIZE_MAX = 1 << 30
 """The advised bound of a shard's sorted file and journal together.
 
@@ -72,7 +75,7 @@ class CopyCondition:
         folder = self._folder
         found = folder.found
         if found is None:
-            loss, _, _ = folder.damage.partition("; restore a backup")
+            loss, _, _ = folder.damage.partition(RESTORE_ADVICE)
             return CopyReport(folder.identity, folder.lineage, (-1, 0), flaw=self.flaw, takes_part=False, loss=loss)
         last_term = found.entries[-1].term if found.entries else found.head.term
         last_index = found.head.index + len(found.entries)

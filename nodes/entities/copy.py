@@ -56,7 +56,7 @@ from zactor.units import ByteSize, Duration
 from .candidacy import Candidacy, Stand
 from .census import number_in
 from .committing import RecordCommitter
-from .condition import CopyCondition
+from .condition import RESTORE_ADVICE, CopyCondition
 from .copyfolder import CopyFolder, CopyMemory, InvitedJoining
 from .delays import LeaderDelays
 from .interfaces import CopyHost, PlacementHost
@@ -378,7 +378,7 @@ class ShardCopy(CopyHost):
         except UnusableLog as error:
             if sharding.copies > 1:  # the copy is replaced without an operator
                 raise Corrupt(error.finding) from None
-            raise Corrupt(f"{error.finding}; restore a backup with: zactor restore") from None
+            raise Corrupt(f"{error.finding}{RESTORE_ADVICE} with: zactor restore") from None
 
     def service(self) -> Service:
         """Return a service for the records of a shard, in the place of the commands of clients."""

@@ -21,6 +21,7 @@ from zactor.errors import (
     Refused,
     TooLarge,
     UserError,
+    is_caused_by,
 )
 from zactor.servers import sidecar
 from zactor.servers.sidecar import NoLeader, Right, Rights
@@ -105,7 +106,7 @@ def _outcome(failure: Exception) -> tuple[int, str]:
         return 500, "the answer is larger than 8 MiB"
     if isinstance(failure, Corrupt):  # its text has the keys of other entities
         return 500, "the stored state is damaged; the log of the topology names the file"
-    if isinstance(failure, ActorFailed) and f": {TooLarge.__name__}: " in str(failure):
+    if isinstance(failure, ActorFailed) and is_caused_by(failure, TooLarge):
         return 500, "a node's state or a message would be larger than its limit; see the log of the topology"
     return 500, "the request has failed; the log of the topology has the reason"
 

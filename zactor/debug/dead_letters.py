@@ -8,7 +8,6 @@ used.
 from __future__ import annotations
 
 import contextlib
-import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
@@ -18,13 +17,12 @@ import msgspec
 from zactor.debug.blame import is_in_hook
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.system.exit_codes import UNCLEAN as UNCLEAN
+from zactor.system.exit_codes import is_clean_exit
 from zactor.values.event_names import own_name
 
 ENDINGS = ("process_restarting", "process_waiting", "process_gone", "process_stopped")
 """The events by which a launcher says that a process has ended."""
-
-UNCLEAN = re.compile(r"killed by signal|exit [1-9]")
-"""Matches the reason of such an event if the process has crashed."""
 
 
 class DeadLetter(msgspec.Struct, frozen=True):
@@ -102,7 +100,7 @@ class Losses:
         The event of a stop by command does not say whether the process obeyed in time.
         """
         is_orderly = process in self._closed or (name == "process_stopped" and process not in self.with_process)
-        if UNCLEAN.search(because) or not (is_orderly or because.startswith("exit 0")):
+        if UNCLEAN.search(because) or not (is_orderly or is_clean_exit(because)):
             self._died.add(process)
         self._closed.discard(process)
         self._note_end(process)

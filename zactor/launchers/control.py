@@ -32,7 +32,7 @@ from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.faults import Kind, ProcessFault
 from zactor.live.process import encode_line
-from zactor.storage.statefolder import STATE_FORMAT
+from zactor.storage.statefolder import is_refusal_of_older_version
 from zactor.system.polling import becomes_readable
 from zactor.system.processes import Pidfd, ProcessById, is_stopped, open_process
 from zactor.system.sockets import end_output, peer_pid, reachable
@@ -525,7 +525,7 @@ def _answer(connection: socket.socket, home: Home, line: bytes, on_reply: Callab
 
 def _with_advice(refusal: str) -> str:
     """Add advice to the refusal of an older launcher that cannot read the state of its upgraded processes."""
-    if f"the state has format {STATE_FORMAT}, this zactor reads" not in refusal:
+    if not is_refusal_of_older_version(refusal):
         return refusal
     command = command_name()
     return (

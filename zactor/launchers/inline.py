@@ -19,9 +19,10 @@ from zactor.live.assignment import CodePlace
 from zactor.live.book import Book
 from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.main import EXIT_ENDED, EXIT_USAGE
+from zactor.live.main import EXIT_USAGE
 from zactor.live.process import Assignment, NodeProcess, ProcessReport
 from zactor.live.stamps import Expected
+from zactor.system.exit_codes import EXIT_ENDED
 from zactor.topology.model import Instance
 from zactor.values.text import readable
 

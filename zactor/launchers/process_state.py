@@ -18,6 +18,7 @@ from zactor.live.book import BookEntry
 from zactor.live.faults import ProcessFault
 from zactor.live.process import ProcessReport
 from zactor.supervision import Restarts, Supervision
+from zactor.system.exit_codes import exit_text
 from zactor.topology.model import Instance, Process
 from zactor.topology.stopping import ENDING_S
 from zactor.units import format_duration
@@ -299,7 +300,7 @@ class LaunchedProcess:
             if node.state not in ("created", "stopped", "failed"):
                 is_late = -code in (signal.SIGKILL, signal.SIGALRM)
                 node.cut_short = (
-                    _too_late(node.instance) if is_late else f"its process ended during its stop ({how(code)})"
+                    _too_late(node.instance) if is_late else exit_text(code, "its process ended during its stop")
                 )
 
     def life(self, name: str, state: str, because: str) -> None:
@@ -350,11 +351,6 @@ class LaunchedProcess:
             if node.state != "stopped":
                 node.state = "stopped"
                 node.because = because if node.wanted else node.because
-
-
-def how(code: int) -> str:
-    """Describe the end of a process by its exit code."""
-    return f"killed by signal {-code}" if code < 0 else f"exit {code}"
 
 
 def _too_late(instance: Instance) -> str:

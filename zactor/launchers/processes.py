@@ -33,7 +33,7 @@ from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.faults import RunFaults
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.launchers.local import HOST_LOST, Engine
-from zactor.launchers.process_state import ABANDONED_FILE, STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome, how
+from zactor.launchers.process_state import ABANDONED_FILE, STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome
 from zactor.launchers.process_state import STOP_S as STOP_S
 from zactor.launchers.releases.running import RunningCode
 from zactor.launchers.run_log import LAUNCHER as LAUNCHER
@@ -47,6 +47,7 @@ from zactor.live.net.sockets import BESIDE
 from zactor.live.process import Assignment, ProcessReport
 from zactor.live.stamps import Expected
 from zactor.supervision import Restarts
+from zactor.system.exit_codes import exit_text
 from zactor.topology.links import followed_links
 from zactor.topology.model import Instance, Process, Topology
 
@@ -589,7 +590,7 @@ class Processes:
         else:
             if code != 0 and (self._stopping or member.ending is not None):
                 member.cut_off(code)
-            self._over(member, f"{member.because} ({how(code)})" if member.because else how(code), clean=code == 0)
+            self._over(member, exit_text(code, member.because), clean=code == 0)
         self._changed.set()
 
     def _lose(self, member: LaunchedProcess) -> None:

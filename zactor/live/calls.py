@@ -18,6 +18,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, TypeAlias
 
+from zactor.system.thread_names import thread_prefix
 from zactor.world import Call, CallCancelled, Given, InThread, Iterate, Threads, as_result
 
 Outcome: TypeAlias = tuple[Any, BaseException | None]
@@ -127,7 +128,7 @@ class LibraryCalls:
             self._shared = self._shared or ThreadPoolExecutor(SHARED_THREADS, thread_name_prefix="in_thread")
             return self._shared
         if threads not in self._pools:
-            self._pools[threads] = ThreadPoolExecutor(threads.count, thread_name_prefix=f"in_thread of {threads.name}")
+            self._pools[threads] = ThreadPoolExecutor(threads.count, thread_name_prefix=thread_prefix(threads.name))
         return self._pools[threads]
 
     def _done(self, token: int, context: Context | None, future: asyncio.Future[Outcome]) -> None:

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Any, NoReturn
 
 from zactor.introspection.heap import objects_of
+from zactor.system.thread_names import is_step_thread
 
 THREADS_S = 1.5
 """Seconds for which a process with nodes waits for threads when its nodes have stopped."""
@@ -73,7 +74,7 @@ class NodeEnding:
     def end(self, code: int, unfinished: Callable[[str], None]) -> NoReturn:
         """Join threads, close files, and exit with `code`. `unfinished` gets a sentence for each failure."""
         # The stop of their node has named the steps that it has cut off.
-        if names := [name for name in _wait_for_threads() if not name.startswith("in_thread of steps of ")]:
+        if names := [name for name in _wait_for_threads() if not is_step_thread(name)]:
             late = f"had not ended {THREADS_S:g} s after the stop"
             unfinished(f"the thread {', '.join(names)} {late}; stop and join the thread in on_stop")
         atexit._run_exitfuncs()

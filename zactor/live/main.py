@@ -36,11 +36,11 @@ from zactor.live.process import NodeProcess, calm_allocator
 from zactor.live.subprocesses import ScriptLimit, ignore_interrupts
 from zactor.plugins import import_path, kept_imports
 from zactor.plugins.kept_code import DamagedCode, KeptCode
+from zactor.system.exit_codes import EXIT_ENDED
 from zactor.system.own_process import die_with_parent
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
-EXIT_ENDED = 70  # sysexits' EX_SOFTWARE: a failure went beyond the actors
 
 GRACE_S = 3
 """An alarm ends a process whose stop makes no progress for its nodes' `stop_timeout` plus these seconds."""

@@ -33,6 +33,7 @@ from zactor.errors import (
     Refused,
     TooLarge,
     Unhandled,
+    is_unsendable_text,
 )
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
 from zactor.kernel.connections.progress import RATE_MIN
@@ -662,7 +663,7 @@ class _Change:
                         yield from client._failed(attempt.target, error, backoff, outcome).__await__()
                     submit.again(attempt, error, backoff, is_longer=is_longer)
                 except TooLarge as error:
-                    if "its answer cannot be sent" not in str(error):  # the request was too large
+                    if not is_unsendable_text(str(error)):  # the request was too large
                         raise
                     raise TooLarge(ANSWERS_TOO_LARGE) from error
                 except Refused as error:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from zactor.errors import raised_class
 from zactor.judges.history import History, Operation
 from zactor.judges.judge import judge_named, model_named
 from zactor.judges.verdict import Verdict
@@ -36,7 +37,7 @@ MISTAKES = frozenset(
 
 def is_uncaught_failure(rule: str, because: str) -> bool:
     """Return whether a violation only says that a client has not caught an error such as that of a failed ask."""
-    return rule == "mistake" and because[:1] == "@" and " (in " in because and _class_in(because) not in MISTAKES
+    return rule == "mistake" and because[:1] == "@" and " (in " in because and raised_class(because) not in MISTAKES
 
 
 def complaining_client(rule: str, because: str) -> int | None:
@@ -48,12 +49,14 @@ def complaining_client(rule: str, because: str) -> int | None:
 def sort_of_mistake(because: str) -> tuple[bool, str, str]:
     """Return whether the mistake of a violation is a client's, the class of its exception, and its file and line."""
     place = re.search(r"([^\s/(]+:[0-9]+)\)$", because)
-    return because[:1] == "@", _class_in(because), place[1] if place else ""
+    return because[:1] == "@", raised_class(because), place[1] if place else ""
 
 
-def _class_in(error: str) -> str:
-    """Return the name of the exception's class in a text such as `store: KeyError: 7`."""
-    return error.partition(": ")[2].partition(":")[0].partition(" ")[0]
+def _mistake_text(fields: Mapping[str, Any]) -> str:
+    """Describe the event `handler_failed` as a violation, in the form that the three functions above read."""
+    handling = f" {fields['message']}" if fields["where"] == "handler" else ""
+    place = _place(fields.get("traceback", ""))
+    return f"{fields['error']} (in {fields['where']}{handling}{place})"
 
 
 def _place(traceback: str) -> str:
@@ -129,10 +132,8 @@ class ClientHistory:
 
     def _failed(self, node: str, fields: Mapping[str, Any]) -> None:
         """Accuse a failed handler of a bug, if the actor is a client or the exception is among the `MISTAKES`."""
-        if node[:1] == "@" or _class_in(fields["error"]) in MISTAKES:
-            handling = f" {fields['message']}" if fields["where"] == "handler" else ""
-            place = _place(fields.get("traceback", ""))
-            self._accuse(f"{fields['error']} (in {fields['where']}{handling}{place})", "mistake")
+        if node[:1] == "@" or raised_class(fields["error"]) in MISTAKES:
+            self._accuse(_mistake_text(fields), "mistake")
 
     def healed(self, needed: Iterable[str] = ()) -> None:
         """Note that all faults are undone.

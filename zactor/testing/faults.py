@@ -30,7 +30,7 @@ from zactor.testing.story import shown
 from zactor.testing.timers import TimerHolding, TimerSelection
 from zactor.testing.worlds import SimulatedBackend
 from zactor.topology.model import PEER_TIMEOUT_NS, Process
-from zactor.topology.trials import FAULTS, ON_REQUEST, Fault
+from zactor.topology.trials import FAULTS, ON_REQUEST, Fault, fault_without_time
 from zactor.units import TimeSpan, to_ns, to_seconds
 
 FOR_EVER_NS = 1 << 60
@@ -664,7 +664,7 @@ class Simulated(Stage):
 
     def _struck(self, fault: Fault) -> None:
         self._happened.append(fault)
-        self._story.mark(self.now_ns, "nemesis", str(fault).partition(" s ")[2])
+        self._story.mark(self.now_ns, "nemesis", fault_without_time(str(fault)))
 
 
 def _names(given: Any) -> tuple[str, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, TypeAlias
 
+from zactor.errors import is_parked_text
 from zactor.values.phrases import plural
 
 LISTED_MAX = 3
@@ -72,7 +73,7 @@ class UnaskedFailures:
 
     def note_answer(self, error: BaseException) -> None:
         """Forget the failure of a parked run, if this error has told the test of it."""
-        self._failures = [each for each in self._failures if not str(error).startswith(f"{each.actor} is parked")]
+        self._failures = [each for each in self._failures if not is_parked_text(str(error), each.actor)]
 
     def forget(self) -> None:
         """Forget the failures so far, since the test has failed or was skipped for another reason."""

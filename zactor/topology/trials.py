@@ -147,6 +147,11 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return " ".join([*words, *self.messages])
 
 
+def fault_without_time(text: str) -> str:
+    """Return the text of a `Fault` without the time at its beginning."""
+    return text.partition(" s ")[2]
+
+
 class SteadyPath(msgspec.Struct, frozen=True, kw_only=True):
     """A link between two sides, named as in a `Fault`, with a delay and a bandwidth for each direction. 0 is none."""
 

@@ -37,6 +37,7 @@ from zactor.sim.failure import FailurePlace
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.world import Log, ProcessWorld
 from zactor.topology.model import Instance, Topology
+from zactor.topology.trials import fault_without_time
 
 INPUTS_MAX = 200_000
 """The most inputs that are kept, in about 150 MB. Beyond that, the older half is forgotten."""
@@ -181,7 +182,7 @@ class _Witness:
         if self._is_past(at_ns):
             return
         if node == "nemesis" and fields.get("what") == "done":
-            _time, _, text = fields["fault"].partition(" s ")
+            text = fault_without_time(fields["fault"])
             self.found.faults.append((at_ns, text))
         elif self._current is not None and self._current.actor == node:
             self._current.logs.append(log)

@@ -31,6 +31,7 @@ from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.tally import Tally
 from zactor.sim.world import Log, ProcessWorld, Simulation
 from zactor.topology.model import Instance, Topology
+from zactor.topology.trials import fault_without_time
 from zactor.values.words import encode
 
 LOG = "sim.jsonl"
@@ -124,7 +125,7 @@ def _trial_note(
         hit = [name for name in names if "*" not in fault.nodes or name not in others]
         until_ns = min(at_ns + fault.for_ns, sim.healed_ns or end_ns)
         far = [name for name in others if name not in hit]
-        _time, _, text = str(fault).partition(" s ")
+        text = fault_without_time(str(fault))
         hits.append(Hit(fault.do, text, at_ns, until_ns, hit, far))
     for at_ns, process in sim.ends:
         if not process.startswith("@"):  # a client that ends has only left

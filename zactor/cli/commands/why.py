@@ -30,6 +30,7 @@ from zactor.home.folders import Home, command_name
 from zactor.kernel.addresses import instances_of, parse_address
 from zactor.live.logs import PRINTED
 from zactor.plugins.registry import did_you_mean
+from zactor.system.exit_codes import is_reported_failure
 from zactor.units import format_duration
 from zactor.values.event_names import FAILURE_EVENTS, own_name
 from zactor.values.text import harmless, one_line
@@ -166,7 +167,7 @@ def _report(home: Home | None, where: Path, node: str, process: str) -> Path | N
     if not crashes:
         return None
     # A failure that ends its process is logged as two crashes, and the first has the traceback.
-    is_sequel = crashes[1:] and "(exit 70)" in str(crashes[-1].get("because"))
+    is_sequel = crashes[1:] and is_reported_failure(str(crashes[-1].get("because")))
     crash = crashes[-2 if is_sequel else -1]
     if home is not None and not reports.path(crash).exists():
         fetch_hosts(home, where, only_logs=False)

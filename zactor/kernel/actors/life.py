@@ -40,6 +40,7 @@ from zactor.errors import (
     Failure,
     Refused,
     UserError,
+    raised_text,
 )
 from zactor.kernel.actors.awaiting import advice_for
 from zactor.kernel.actors.dispatcher import Dispatcher
@@ -574,7 +575,7 @@ class Lifecycle:
 
         A durable actor gives `is_asked`, since its tells may travel as asks, and its asks as tells.
         """
-        text = readable(f"{one_line(name) or cell.name}: {type(error).__name__}: {_text(error)}{_advice(error)}")
+        text = readable(raised_text(one_line(name) or cell.name, error, f"{_text(error)}{_advice(error)}"))
         rendered = _rendered(error)
         cell.last_error = text
         self.has_failed = True

@@ -38,7 +38,18 @@ from msgspec import Raw
 
 from zactor.classes.callables import UNRUN, unrun_error
 from zactor.context import Later
-from zactor.errors import ActorFailed, ActorStopped, Failure, NeverAnswered, Overloaded, Refused, TooLarge, Unhandled
+from zactor.errors import (
+    ActorFailed,
+    ActorStopped,
+    Failure,
+    NeverAnswered,
+    Overloaded,
+    Refused,
+    TooLarge,
+    Unhandled,
+    raised_text,
+    unsendable_text,
+)
 from zactor.kernel.actors.raised import quoting
 from zactor.kernel.asking.forwarding import post_answer, post_ask
 from zactor.kernel.asking.jobs import unheard
@@ -273,7 +284,7 @@ def _as_failure(cell: Cell, error: BaseException) -> Failure:
     """Return an error as a `Failure`, so that it has the same type wherever the asker lives."""
     if isinstance(error, Failure):
         return error
-    return quoting(error, ActorFailed(f"{cell.name}: {type(error).__name__}: {error}"))
+    return quoting(error, ActorFailed(raised_text(cell.name, error, str(error))))
 
 
 def _handler_name(cell: Cell, kind: type) -> str:
@@ -305,7 +316,7 @@ def unsendable_answer(
     """
     handler = "" if cell is None else _handler_name(cell, kind)
     reason = "it is a call that was not awaited; write `await` before the call" if isinstance(value, Wait) else problem
-    text = f"{sender}: its answer cannot be sent: {reason}"
+    text = unsendable_text(sender, reason)
     if isinstance(problem, TooLarge):
         return quoting(problem, TooLarge(text))
     if not handler:

@@ -459,6 +459,14 @@ class PeerLink:
         self._transition("it says BYE")
         self.hold()
 
+    def stop_text(self) -> str:
+        """Return the reason with which the link is closed after a complete goodbye."""
+        return f"{self.process} has stopped"
+
+    def has_stopped(self) -> bool:
+        """Return whether the link was closed after a complete goodbye."""
+        return self.is_over and self.because == self.stop_text()
+
     def has_parted(self) -> bool:
         """Return whether both sides have said goodbye, and all frames have arrived, in both directions."""
         if self.ours != PARTING or self.theirs != LEAVING:

@@ -209,9 +209,7 @@ class DeadLetterCounts:
         link = kernel.peers.link_to(target)
         if reason == "peer lost" and link is not None and link.process in kernel.peers.warned_of and not link.is_over:
             return "info"
-        has_parted = link is not None and (  # the text comes from `Peers._part`
-            link.is_leaving or (link.is_over and link.because == f"{link.process} has stopped")
-        )
+        has_parted = link is not None and (link.is_leaving or link.has_stopped())
         is_stopping = kernel.stopping.stops or (
             self.is_on and all(cell.linked is None for cell in kernel.cells.values())
         )

@@ -671,7 +671,7 @@ class Peers:
         if link.say_bye(kernel.hlc):
             kernel.shipped += link.flush(self.ship, kernel.now_ns)
         if link.has_parted():
-            stops = f"{link.process} has stopped"  # `DeadLetterCounts.level` compares with this text
+            stops = link.stop_text()
             for wait in self._asks_of(link):
                 kernel.settle(wait, None, ActorStopped(stops))
             self._let_go(link, stops, is_over=True)  # until the next book: a HELLO would get no answer

@@ -57,6 +57,7 @@ from zactor.stateful.limits.lines import Release
 from zactor.stateful.limits.link import StepLimit
 from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.limits.process import pool_size_of
+from zactor.system.thread_names import step_pool_name
 from zactor.tracing.current import caller_trace
 from zactor.world import Call, InThread, StepItems, Threads
 
@@ -90,7 +91,7 @@ class StepRunner:
         self._running: dict[StepJob, None] = {}
         self._limited_count = 0  # among `_running`; their limits bound these attempts, and not `RUNNING_MAX`
         self._waiting: deque[StepJob] = deque()
-        self._threads = Threads(f"steps of {cell.name}", RUNNING_MAX, shares_loop=True, on_error=read_body)
+        self._threads = Threads(step_pool_name(cell.name), RUNNING_MAX, shares_loop=True, on_error=read_body)
         self._look_ns = 0  # when the next look for timeouts is due; 0 if none is planned
         self._began_ns = cell.kernel.now_ns
         self._suspects: SuspectSteps = vars(cell.kernel).setdefault("suspect_steps", SuspectSteps())  # of all runners

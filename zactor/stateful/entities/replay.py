@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import inspect
 import pdb
-import re
 import sys
 import traceback
 from collections import deque
@@ -31,7 +30,7 @@ from zactor.debug.outcome import Difference, Differs, Failures, ReplayOutcome, S
 from zactor.debug.shown import kind_of, place_of_function, same_value, text_of
 from zactor.debug.watch import UNCHANGED, ChangeWatch, InputSort, WatchedInput
 from zactor.debug.wording import is_reworded
-from zactor.errors import Failure, UserError
+from zactor.errors import Failure, UserError, without_parked_place
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import NOTHING, Cell, Mail, RemoteAsk
 from zactor.kernel.envelopes import shown_name
@@ -62,8 +61,6 @@ from zactor.values.words import encode
 
 _ORDER = {"error": 0, "answer": 1, "state": 3}
 """The order in which outputs are compared; other sorts rank 2. An error explains more than the digest of a state."""
-
-_PARKED_AT = re.compile(r"(?<= is parked) at \S+(?=, see)")
 
 
 class _NotKept(BaseException):
@@ -514,7 +511,7 @@ def _break_where_run_goes_on(debugger: pdb.Pdb, workflow_module: str) -> None:
 
 def _error_of_run(text: str) -> str:
     """Return the part of an error that stays when lines of the source move. Older versions named no place."""
-    return without_line_numbers(_PARKED_AT.sub("", text))
+    return without_line_numbers(without_parked_place(text))
 
 
 def _is_run_status(kind: object) -> bool:

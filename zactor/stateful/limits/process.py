@@ -16,6 +16,7 @@ from zactor.stateful.limits.background import background_of
 from zactor.stateful.limits.holder import ANSWER_NS, PermitHolder
 from zactor.stateful.limits.messages import ExchangePermits, HolderOrigin, PermitsWait
 from zactor.stateful.limits.threads import StepThreads
+from zactor.system.thread_names import step_pool_name
 from zactor.world import Threads
 
 POOL_SETTING = "thread_pool_size"
@@ -45,7 +46,7 @@ class NodePermits:
     def resize(self, size: int) -> None:
         """Take the node's `thread_pool_size`, or 0. `up` may restart a node with another size in the same process."""
         self.size = size
-        self.pool = Threads(f"steps of {self._name}", size or THREADS_UNBOUNDED, shares_loop=True, on_error=read_body)
+        self.pool = Threads(step_pool_name(self._name), size or THREADS_UNBOUNDED, shares_loop=True, on_error=read_body)
         if self.threads is not None:
             self.threads.resize(size or THREADS_UNBOUNDED)
         elif size:

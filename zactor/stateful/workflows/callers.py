@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any, TypeAlias
 
-from zactor.errors import ActorFailed, AskCycle, Failure, Overloaded
+from zactor.errors import ActorFailed, AskCycle, Failure, Overloaded, parked_answer
 from zactor.kernel.addresses import NotYet, run_mark_in
 from zactor.kernel.cell import chain_of
 from zactor.message import SEQUENCE_BITS, Message, Ref
@@ -80,8 +80,7 @@ def mark_of(header: RunHeader) -> int:
 
 def parked_error(address: str, header: RunHeader) -> RunParked:
     """Return the error for those who wait for a parked run."""
-    at = f" at {header.place}" if header.place else ""
-    return RunParked(f"{address} is parked{at}, see `zactor lost`: {header.error}")
+    return RunParked(parked_answer(address, header.place, header.error))
 
 
 def probe(run: RunState, path: AskPath) -> None:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.actor import Actor, Handler
-from zactor.errors import Cancelled, Refused
+from zactor.errors import Cancelled, Refused, parked_text
 from zactor.stateful.durable.entries import RUN_SHAPES
 from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.workflows.checking import other_arguments
@@ -116,7 +116,7 @@ def _begin(entity: Actor, context: Entity) -> RunHeader:
     if attributes[HISTORY]:
         return header
     if header.status == PARKED:
-        raise RunParked(f"{context.name} is parked before its first await, so it has set nothing: {header.error}")
+        raise RunParked(f"{parked_text(context.name)} before its first await, so it has set nothing: {header.error}")
     raise Refused(f"{context.name} keeps continuing as new, and does not wait: ask again")
 
 
