@@ -206,6 +206,12 @@ def test_a_replay_compares_values_without_their_labels_and_layouts() -> None:
     assert found == [True, False]
 
 
+def test_a_generic_named_tuple_of_an_older_release_has_its_argument_matched() -> None:
+    old, new = (msgspec.defstruct("Money", list(names), array_like=True) for names in ("ab", "ba"))
+    pair = NamedTuple("Pair", [("first", new), ("other", spot("b a"))])  # noqa: UP014
+    assert reading(pair, layout_of(list[old]).text).map([[1, 2], [3, 4]]) == ((2, 1), [3, 4])
+
+
 def test_the_bulk_of_an_answer_goes_to_the_field_of_its_name() -> None:
     old, new = (msgspec.defstruct("File", [(name, Bulk) for name in names]) for names in ("ab", "ba"))
     assert reading(new, layout_of(old).text).blobs == (1, 0)

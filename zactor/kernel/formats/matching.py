@@ -100,8 +100,8 @@ class VersionMatch:
             return self._object(theirs, present, place)
         if theirs.members and ours.members:
             return self._members(theirs, ours, place)
-        if self._writer.is_basic and theirs.sort == "many" and ours.has_fields:
-            return unchanged  # the basic layout takes a generic named tuple or typed dict for a list
+        if self._writer.is_basic and theirs.sort == "many" and ours.sort == "typed dict":
+            return unchanged  # the basic layout takes a generic typed dict for a list
         if not _takes(ours, theirs):
             self.problems.append(_other_type(theirs, ours, place))
         elif _forms(theirs) == _forms(ours) and (theirs.parts or ours.parts):
@@ -159,6 +159,12 @@ class VersionMatch:
             place = place._replace(is_lenient=True)
         written = _fixed_parts(theirs) or dict.fromkeys(_fixed_parts(ours), *theirs.parts[-1:])
         present = _fixed_parts(ours) or dict.fromkeys(written, *ours.parts[-1:])
+        if self._writer.is_basic and theirs.sort == "many" and ours.has_fields:
+            # The basic layout takes `Pair[Money]`, a generic named tuple, for a list of `Money`.
+            item = self._writer.entries[theirs.parts[0]]
+            present = {
+                key: part for key, part in _fixed_parts(ours).items() if self._reader.entries[part].name == item.name
+            }
         mappers = {
             key: self._plan(part, other, place)
             for key, part in written.items()
