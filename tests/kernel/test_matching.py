@@ -212,6 +212,13 @@ def test_a_generic_named_tuple_of_an_older_release_has_its_argument_matched() ->
     assert reading(pair, layout_of(list[old]).text).map([[1, 2], [3, 4]]) == ((2, 1), [3, 4])
 
 
+def test_a_model_that_becomes_a_struct_names_the_field_that_only_a_model_reads() -> None:
+    old = model(counts=(dict[int, int], ...))
+    new = msgspec.defstruct("Case", [("counts", dict[int, int])], array_like=True)
+    with pytest.raises(LayoutMismatch, match=r"Case\.counts is sent as JSON"):
+        sent(old(counts={1: 2}), old, new)
+
+
 def test_the_bulk_of_an_answer_goes_to_the_field_of_its_name() -> None:
     old, new = (msgspec.defstruct("File", [(name, Bulk) for name in names]) for names in ("ab", "ba"))
     assert reading(new, layout_of(old).text).blobs == (1, 0)

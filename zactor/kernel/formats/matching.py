@@ -202,6 +202,12 @@ class VersionMatch:
             self.problems.append(because)
         if theirs.tag and ours.tag and theirs.tag != ours.tag:
             self.problems.append(f"{theirs.name} is sent with the tag {theirs.tag[1]!r}; keep that tag in {ours.name}")
+        if theirs.sort == "model" != ours.sort:
+            self.problems += (
+                f"{theirs.name}.{each.name} is sent as JSON, which only a model can read; keep {ours.name} a model"
+                for each in theirs.fields
+                if self._writer.differs_in_json(each.type)
+            )
         mappers = {}
         is_same = not because and len(sources) == len(theirs.fields) and theirs.is_positional == ours.is_positional
         for index, source in sources.items():

@@ -100,6 +100,12 @@ class TypeTable(msgspec.Struct):
             has_alias = any(each.validation_alias for each in described.own.model_fields.values())
             entry.reads_other_keys = has_alias or bool(described.own.__pydantic_decorators__.model_validators)
 
+    def differs_in_json(self, index: int) -> bool:
+        """Return whether a type is bytes, or a dict with numbers as keys. A model's dump has texts for both."""
+        arms = [self.entries[arm] for arm in self.arms(index)]
+        keys = [self.entries[arm.parts[0]].name for arm in arms if arm.sort == "dict"]
+        return "int" in keys or "float" in keys or any(arm.name == "bytes" for arm in arms)
+
     def arms(self, index: int) -> list[int]:
         """Return the arms of a union. Any other type is its own only arm."""
         entry = self.entries[index]
