@@ -192,6 +192,7 @@ class Running:
 
     def __init__(self, patch: pytest.MonkeyPatch, topology: Any = SHOP) -> None:
         self.home: Any = SimpleNamespace(name="t", folder=Path("/nowhere"), read_run=lambda _run: topology)
+        self.home.run_folder = self.home.folder.joinpath
         self.home.topology_of = lambda _lock: topology
         self.plan = ChangePlan((NodeChange("~", "carts/0"), NodeChange("~", "shop")), (), (), True, True)
         self.outcome = RequestOutcome()

@@ -590,7 +590,7 @@ class Processes:
         else:
             if code != 0 and (self._stopping or member.ending is not None):
                 member.cut_off(code)
-            self._over(member, exit_text(code, member.because), clean=code == 0)
+            self._over(member, exit_text(code, member.because or ""), clean=code == 0)
         self._changed.set()
 
     def _lose(self, member: LaunchedProcess) -> None:
