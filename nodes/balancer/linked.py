@@ -28,13 +28,15 @@ from zactor.kernel.actors.left_threads import ThreadsLeft as ThreadsLeft
 from zactor.kernel.connections.rights import FOR_OPERATORS
 from zactor.kernel.delivery.deferring import ReadersBehind as ReadersBehind
 from zactor.kernel.queries.capacity import Capacity, EndIfStuck, GetCapacity
-from zactor.message import BUILT_IN, Message, Opaque, Ref
+from zactor.message import BUILT_IN, UNDECODABLE, Message, Opaque, Ref, decoder
 from zactor.units import format_duration
+from zactor.values.unordered import ANY, UnorderedPath, sorted_within
 
 from .core import Balancer, Places
 from .dialects import Frames
 from .drains import Drains
 from .messages import lost
+from .policies.consistent_hashing import hash_of
 from .services import BrokerServices
 from .workers import PoolWorker, Request
 
@@ -50,6 +52,8 @@ NOT_HANDLED = Opaque(name="", body=Raw(b"\xc0"))
 GIVEN_UP = re.compile(r"^(failed: |stopped by itself$)|; (\d+ restarts in \S+ s|its policy .*|it ended by itself)$")
 """Matches the reason of a final `Down` if supervision has given the actor up. The reason of an operator's `stop` does
 not match: such a worker is expected back."""
+
+_decode_fields = decoder(list[Raw])
 
 
 class QueryAgain(Message[None]):
@@ -76,6 +80,7 @@ class LinkedWorker:
         self.capacity: Capacity | None = None  # None while the worker has not joined
         self.incarnation = 0  # of the worker's process, from the last capacity
         self.blocking: tuple[str, ...] | None = None  # the messages with a `def` handler, from the last capacity
+        self.idempotent: tuple[str, ...] = ()  # the messages that may be repeated, from the last capacity
         self.epoch = 0  # changes when the worker goes down or comes up, so that older queries do not count
         self.is_down = False
         self.given_up = ""  # the reason why supervision does not restart the worker
@@ -97,6 +102,7 @@ class LinkedWorkers:
         self.routes: dict[str, Balancer] = {}  # the queues of parallel handlers, by the wire name of each message
         self.queues: dict[tuple[str, ...], Balancer] = {(Opaque.wire,): rest}  # each queue once, by all its messages
         self.unhandled: set[str] = set()  # the messages for which a worker had no handler
+        self._unordered: dict[str, tuple[UnorderedPath, ...]] = {}  # from the capacities of all workers
         self._epochs = 0  # the last number given out, as an `epoch` or a `stuck_epoch`
 
     # --- workers come and go
@@ -244,6 +250,11 @@ class LinkedWorkers:
         linked.capacity = capacity
         linked.incarnation = capacity.incarnation
         linked.blocking = capacity.blocking
+        linked.idempotent = capacity.idempotent
+        if self.rest.has_keys and not capacity.unordered.items() <= self._unordered.items():
+            self._unordered |= capacity.unordered
+            for request in [each for queue in self.queues.values() for each in queue.backlog.all()]:
+                request.key = self.key_of(name_of(request), request.message)
         for messages, queue in self.queues.items():
             self._enter(linked, messages, queue)
         if linked.threads is not None:
@@ -334,6 +345,20 @@ class LinkedWorkers:
         """Return whether a service names a message for operators, which no external client with a key may send."""
         return service.startswith((BUILT_IN, "$")) or service.partition("#")[0] in FOR_OPERATORS
 
+    def key_of(self, name: str, message: Any) -> int:
+        """Return the key for consistent hashing: the hash of the message's first field, or else of its name."""
+        is_from_actor = message.__class__ is Opaque
+        body = message.body if is_from_actor else message[0]
+        try:
+            fields = _decode_fields(body)
+        except UNDECODABLE:  # the body of an external client may be any bytes
+            return hash_of(bytes(body))
+        if not fields:
+            return hash_of(name.encode())
+        has_class = is_from_actor or (self.all and "." in name)
+        paths = self._unordered.get(name) if has_class else [(ANY,)]
+        return hash_of(sorted_within(bytes(fields[0]), paths) if paths else bytes(fields[0]))
+
     def ask(self, request: Request, worker: PoolWorker) -> None:
         """Forward a request to a linked worker. `_on_outcome` gets the answer or the error."""
         linked = worker.host
@@ -398,6 +423,8 @@ class LinkedWorkers:
             blocking = worker.host.blocking
             is_blocking = None if blocking is None else name_of(request) in blocking
             error = lost(worker.name, error, is_blocking=is_blocking)
+        if name_of(request) in worker.host.idempotent:
+            request.is_idempotent = True
         if request.is_stream and request.asker.has_parts:  # another worker would repeat the items
             request.is_idempotent = False
             is_begun = True

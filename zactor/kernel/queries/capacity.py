@@ -7,7 +7,7 @@ class, at once, even while the mailbox is full. The worker notices nothing.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -18,6 +18,8 @@ from zactor.errors import ActorStopped, ConnectionLost, Failure, Unhandled
 from zactor.kernel.cell import RemoteAsk, Wait
 from zactor.kernel.formats.layouts import MARK
 from zactor.message import Message, Opaque, Ref
+from zactor.values.type_descriptions import describe_type
+from zactor.values.unordered import UnorderedPath, unordered_paths
 
 if TYPE_CHECKING:
     from zactor.kernel.connections.link import PeerLink
@@ -48,6 +50,8 @@ class Capacity(msgspec.Struct, frozen=True):
     blocking: tuple[str, ...] | None = None  # the messages with a `def` handler; None from an older release
     is_stuck: bool = False  # left threads hold all places of a handler
     run: str = ""  # the run of the topology, in which `incarnation` counts; "" from an older release
+    idempotent: tuple[str, ...] = ()  # the messages that may be repeated; a `tell` does not say that itself
+    unordered: dict[str, tuple[UnorderedPath, ...]] = {}  # by message: the sets and dicts in its first field
 
 
 class GetCapacity(Message[Capacity], wire="$capacity", idempotent=True):
@@ -95,7 +99,16 @@ def _answer(kernel: Kernel, query: type, name: str, asker: str) -> tuple[Capacit
     blocking = tuple(wire for wire, each in wires if MARK not in wire and each.mode & ~WITH_ENVELOPE == SYNC)
     is_stuck = bool(kernel.left_threads.stuck(cell))
     run = kernel.peers.us.topology_run
-    return Capacity(capacity_of(cell.kind), kernel.incarnation, blocking, is_stuck, run), None
+    idempotent = tuple(wire for wire, each in wires if MARK not in wire and each.message.idempotent)
+    unordered = {wire: paths for wire, each in wires if MARK not in wire and (paths := _unordered_in(each.message))}
+    return Capacity(capacity_of(cell.kind), kernel.incarnation, blocking, is_stuck, run, idempotent, unordered), None
+
+
+@lru_cache(maxsize=4096)
+def _unordered_in(message: Any) -> tuple[UnorderedPath, ...]:
+    """Return the paths to the sets and dicts in a message's first field, by which a balancer may choose a worker."""
+    fields = describe_type(message).fields
+    return tuple(unordered_paths(fields[0].type)) if fields else ()
 
 
 def answered_locally(kernel: Kernel, target: Ref[Any], wait: Wait) -> bool:
