@@ -21,6 +21,8 @@ RATE = 14
 
 TIMEOUT_S = 0.5
 
+BAD_INPUT = "no such number"
+
 ANSWERED_SHARE = 0.8
 """The least share that must be answered of the calls that the good workers could have done."""
 
@@ -40,6 +42,28 @@ class GoodWorker(Actor):
     async def work(self, message: Job | Order) -> str:
         await self.sleep(TAKES_S * self.rng.uniform(0.9, 1.1))
         return str(message.number)
+
+
+class StrictWorker(GoodWorker):
+    """Rightly refuses runs of requests, as each other worker does. Its first request takes `first_s` longer."""
+
+    first_s: float = 0.0
+
+    @on
+    async def work(self, message: Job | Order) -> str:
+        if message.number % 40 < 4:
+            raise Refused(BAD_INPUT)
+        first_s, self.first_s = self.first_s, 0.0
+        await self.sleep(first_s + TAKES_S)
+        return str(message.number)
+
+
+class RestartingWorker(Actor):
+    """Raises at each request, and is restarted each time."""
+
+    @on
+    def work(self, message: Job | Order) -> str:
+        raise ConnectionError(f"its database is away for {message.number}")
 
 
 class FailingWorker(Actor):
@@ -114,7 +138,7 @@ class Crowd(Workload):
         self.then(ask, partial(self._on_outcome, answers, tries))
 
     def _on_outcome(self, answers: list[str], tries: int, answer: Any, error: Exception | None) -> None:
-        if error is None:
+        if error is None or BAD_INPUT in str(error):
             answers.append(answer)
         elif tries > 1:
             self._try(answers, tries - 1)

@@ -4,7 +4,7 @@ A request waits in exactly one of four collections. With a single queue, a retry
 would hold up all other clients, and a client that reads no answers would block the head of the queue.
 
 1. `retries`: a worker has failed at the request. These requests are sent first.
-2. `queue`: the usual requests, which an overload sheds. Those that would be late wait at its end.
+2. `queue`: the usual requests, which an overload sheds.
 3. `tasks`: the tasks of `map`. Tasks are sent only while `queue` is empty, and are never shed.
 4. `deferred`: the client has not read its earlier answers yet. These requests are not sent.
 """
@@ -56,6 +56,7 @@ class RequestBacklog:
         self._deferred_size = 0  # in bytes; a withdrawn request counts until the next `defer`
         self._must_defer: Callable[[Request], bool] | None = None
         self.due_ns = NEVER_NS  # no waiting request has an earlier deadline
+        self.lost_count = 0  # the requests that were shed or have expired after a wait, since the last tick
         self.hint = ""  # for errors and the log: how a missing worker can make itself known
         self.no_worker_reason = ""  # set while requests have waited without a worker for `NO_WORKER_NS`
         self.declined_reason = ""  # for errors: why a user's policy may have kept a request from the workers
@@ -92,6 +93,8 @@ class RequestBacklog:
         if self._must_defer is not None and self._must_defer(request):
             self.deferred[request.number] = request
             self._deferred_size += request.size
+        elif request.tried:  # the policy might pick a worker that has failed at it
+            self.retries[request.number] = request
         else:
             self._queue_of(request).put_back(request)
         self._watch_deadline(request)
@@ -196,6 +199,7 @@ class RequestBacklog:
         self._end(request, request.error or Overloaded(because))
 
     def _end(self, request: Request, error: Failure) -> None:
+        self.lost_count += 1
         request.has_ended = True
         self.remove(request)
         self._decisions.ended.append((request, error))

@@ -26,6 +26,7 @@ from zactor.backoff import Backoff
 from zactor.message import Load
 
 from .decisions import BalancerReady
+from .lateness import Lateness, has_expired
 from .policies.policy import Policy
 from .workers import BUCKETS, FAST_NS, LAST_SHARE, RESTS_AFTER, SECOND_NS, PoolWorker, Request, Workers
 
@@ -61,29 +62,22 @@ FAILURE_WEIGHT = 0.05
 """The weight of the newest outcome in the moving average `PoolWorker.failure_share`."""
 
 UNLIKELY = 0.01
-"""Failures in a row count against a worker if another worker would have so many with less than this probability."""
+"""Failures in a row lengthen a rest if the other workers would have so many with less than this probability."""
+
+IMPLAUSIBLE = 1e-6
+"""The same probability for the strikes that make a worker failing. That takes at least five strikes."""
+
+STRIKES_MAX = 256
+"""The most strikes that are kept. They suffice until about 95 % of all requests are bad."""
 
 REST_NS = 20_000_000
-"""The shortest time for which a failing worker rests although requests wait."""
+"""The least time that each unlikely failure adds to a rest."""
+
+PROBE_NS = 250_000_000
+"""The time after a worker's last failure from which a lost request ends its rest or its ejection."""
 
 FORMER_MAX = 256
 """The most workers that are remembered after they have left. The oldest is forgotten first."""
-
-WARINESS_STEP = 1 / 8
-WARINESS_MAX = 7 / 8
-"""A request that is late after it has waited raises `PoolWorker.wariness` by this step, up to this limit."""
-
-WARINESS_FALL = WARINESS_STEP / 16
-"""Each timely answer lowers the wariness by so much. So in a lasting overload, about one request in 17 is late."""
-
-WASTE_SHARE = 1 / 32
-"""Each timely answer lowers `WorkerPool.waste` by so much. So rare late requests never add up to `WASTE_LIMIT`."""
-
-WASTE_LIMIT = 2
-"""The number of service times that the workers may waste before requests are demoted."""
-
-DEMOTING_TIMEOUTS = 10
-"""When a late request brings the waste to its limit, requests are demoted for so many times its timeout."""
 
 NEVER = 1 << 63
 
@@ -104,14 +98,15 @@ class WorkerPool:
         self.held_count = 0  # the requests at all workers; a hedged request counts twice
         self.leaving: list[PoolWorker] = []  # workers that are gone, while the outcome of a request there is open
         self.resting: list[PoolWorker] = []
-        self.demotes_until_ns = 0  # while little time is wasted, each request keeps its turn
-        self.waste = 0.0  # the service times that were recently spent on late requests
+        self.lateness = Lateness()
+        self.has_weights = False  # whether the policy follows weights that differ
         self._policy = policy
         self._decisions = decisions
         self._rng = rng
         self._former: dict[str, PoolWorker] = {}  # the workers that left with a request or after a failure, by name
         self._turn = 0  # the number of requests that were sent
         self._waking_turn = NEVER  # no rest ends at an earlier turn
+        self._proven_ns = 0  # when the newest request that got an answer was sent
         self._rated_ns = now_ns  # when the workers' rates were last measured
 
     def assert_invariants(self) -> None:
@@ -145,6 +140,8 @@ class WorkerPool:
         worker.batch = 0 if places is None else places.batch
         worker.waits_for_batch = places is not None and places.waits
         self.workers.all[name] = worker
+        if self._policy._is_weighted:
+            self.has_weights = len({each.weight for each in self.workers.all.values()} - {0}) > 1
         if worker.weight:
             self._policy.on_joined(worker)
         self._on_health_changed(worker)
@@ -152,7 +149,7 @@ class WorkerPool:
         return worker
 
     def _recall_failures(self, worker: PoolWorker) -> None:
-        """Let a worker that has left after a failure rest when it is back. Each request may cause such a restart.
+        """Let a worker that has left after a failure keep its bad record. Each request may cause such a restart.
 
         A program without a routing id comes back under a new name. So while such a worker is missing, each new worker
         rests for a while.
@@ -161,8 +158,18 @@ class WorkerPool:
         if former is not None and former.failures_in_a_row:
             worker.errors = former.errors
             worker.failures_in_a_row = former.failures_in_a_row
-            self._set_failing(worker, is_failing=former.is_failing)
+            worker.errors_in_a_row = min(former.errors_in_a_row, former.failures_in_a_row)  # a death is one error
+            worker.failed_ns = former.failed_ns
+            worker.strikes = former.strikes
+            worker.struck_ns = former.struck_ns
+            worker.is_failing = former.is_failing
+            if former.failures_in_a_row >= RESTS_AFTER:
+                worker.ejections = former.ejections
+                worker.ejected_until_ns = former.ejected_until_ns
+            self._on_health_changed(worker)
             self._rest(worker, former.failed_ns)
+            if worker.errors_in_a_row >= ERRORS_MAX:  # it had left before its last error was known
+                self._eject(worker, former.failed_ns)
         elif former is None and any(each.failures_in_a_row for each in self._former.values()):
             self._rest(worker, 0)
 
@@ -173,6 +180,8 @@ class WorkerPool:
             return []
         if worker.weight:
             self._policy.on_gone(worker)
+        if self._rated_ns - worker.failed_ns > PROBE_NS:  # no failure has caused this restart, so it may be a repair
+            worker.ejected_until_ns = 0
         self._wake(worker)
         self._on_health_changed(worker)
         self.leaving = [each for each in (*self.leaving, worker) if each.held]
@@ -220,7 +229,7 @@ class WorkerPool:
         self._policy.on_sent(worker, request, now_ns)
         self.workers.look(worker)
         self._turn += 1
-        if worker.is_failing:  # a single request shows whether it has recovered
+        if worker.rests_until_ns:  # a single request shows whether it has recovered
             self._rest(worker, now_ns)
         if self._turn >= self._waking_turn:
             self._end_rests()
@@ -281,12 +290,8 @@ class WorkerPool:
     def _measure(self, request: Request, worker: PoolWorker, now_ns: int, load: Load | None) -> None:
         if load is not None:
             worker.report(load)
-        sent_ns = self._release(request, worker)
-        if request.has_ended or 0 < request.deadline_ns < now_ns:
-            self._note_if_late(request, worker, sent_ns, now_ns)
-        elif worker.wariness or self.waste:
-            self.waste = max(0.0, self.waste - WASTE_SHARE)
-            worker.wariness = max(0.0, worker.wariness - WARINESS_FALL)
+        sent_ns = self._release(request, worker, now_ns, is_answered=True)
+        self._proven_ns = max(self._proven_ns, sent_ns)
         if worker.failures_in_a_row or worker.is_resting:
             self._on_recovered(worker)
         self._policy.on_reply(worker, request, now_ns, now_ns - sent_ns)
@@ -298,8 +303,8 @@ class WorkerPool:
 
     def refused(self, request: Request, worker: PoolWorker, now_ns: int) -> bool:
         """Do as `answered` for a refusal, which says nothing of the worker's speed."""
-        sent_ns = self._release(request, worker)
-        self._count_failure(worker, sent_ns, now_ns)
+        sent_ns = self._release(request, worker, now_ns, is_answered=True)
+        self._count_failure(request, worker, sent_ns, now_ns)
         self._policy.on_reply(worker, request, now_ns, now_ns - sent_ns)
         self._count_refusal(worker, sent_ns, now_ns)
         self._on_response(worker)
@@ -311,7 +316,7 @@ class WorkerPool:
 
     def failed(self, request: Request, worker: PoolWorker, now_ns: int, *, is_refusal: bool) -> None:
         """Free the place of a request at which a worker has failed or died. Eject the worker after too many errors."""
-        sent_ns = self._release(request, worker)
+        sent_ns = self._release(request, worker, now_ns)
         self._policy.on_error(worker, request, now_ns)
         if is_refusal:
             self._count_refusal(worker, sent_ns, now_ns)
@@ -319,7 +324,7 @@ class WorkerPool:
             worker.errors += 1
             if not worker.batch or worker.failed_ns != now_ns:  # a failed batch is one error
                 worker.errors_in_a_row += 1
-        self._count_failure(worker, sent_ns, now_ns)
+        self._count_failure(request, worker, sent_ns, now_ns)
         if worker.errors_in_a_row >= ERRORS_MAX and self.workers.all.get(worker.name) is worker:
             self._eject(worker, now_ns)
         self._on_response(worker)
@@ -333,79 +338,52 @@ class WorkerPool:
 
     def given_back(self, request: Request, worker: PoolWorker, now_ns: int) -> None:
         """Free the place of a request that a worker has returned unbegun, or has dropped after its end."""
-        is_begun = worker.is_parallel or request.number == next(iter(worker.held))
-        sent_ns = self._release(request, worker)
+        sent_ns = self._release(request, worker, now_ns)
         worker.given_back_ns = now_ns
         self._policy.on_error(worker, request, now_ns)
-        if request.has_ended:
-            if is_begun:
-                self._note_if_late(request, worker, sent_ns, now_ns)
-            if now_ns - sent_ns > worker.execution_ns:  # else its client has given up early
-                self._count_failure(worker, sent_ns, now_ns)
+        if request.has_ended and now_ns - sent_ns > worker.execution_ns:  # else its client has given up early
+            self._count_failure(request, worker, sent_ns, now_ns)
         if worker.held:
             self.workers.look(worker)
         else:
             self._on_response(worker)  # a worker without requests cannot be stalled
 
-    def _release(self, request: Request, worker: PoolWorker) -> int:
-        """Free the place of a request at a worker. Return the time at which the request was sent there."""
+    def _release(self, request: Request, worker: PoolWorker, now_ns: int, *, is_answered: bool = False) -> int:
+        """Free the place of a request at a worker, and account for its time. Return when it was sent there."""
+        is_begun = is_answered or worker.is_parallel or request.number == next(iter(worker.held))
         _, sent_ns = worker.held.pop(request.number)
         request.holders -= 1
         self.held_count -= 1
         worker.is_giving_back = False
+        if is_begun:
+            begun_ns = sent_ns if worker.is_parallel else max(sent_ns, worker.freed_ns)
+            worker.freed_ns = now_ns
+            is_in_time = is_answered and now_ns <= request.deadline_ns
+            if request.deadline_ns and (is_in_time or has_expired(request, now_ns)):
+                self.lateness.count(request, begun_ns, now_ns, is_in_time=is_in_time)
         return sent_ns
-
-    def _note_if_late(self, request: Request, worker: PoolWorker, sent_ns: int, now_ns: int) -> None:
-        """Count the time that a worker has wasted on a request that had waited, and then reached its deadline.
-
-        Such a request gives no sample of the service time, so the estimate alone would never learn from it. Other late
-        requests do not count, since no other order of the queue would have saved the worker any time.
-        """
-        timeout_ns = request.deadline_ns - request.arrived_ns
-        tenth_ns = timeout_ns // 10
-        if not 0 < request.deadline_ns <= now_ns + tenth_ns:
-            return
-        begun_ns = sent_ns if worker.is_parallel else max(sent_ns, worker.answered_ns, worker.late_ns)
-        worker.late_ns = now_ns
-        if begun_ns - request.arrived_ns <= tenth_ns:
-            return
-        worker.wariness = min(WARINESS_MAX, worker.wariness + WARINESS_STEP)
-        usual_ns = min(worker.execution_ns, timeout_ns)
-        # A demoted request counts in full: it has confirmed the estimate, and its handler may run on.
-        wasted = 1.0 if request.is_late else min(1.0, (now_ns - begun_ns) / (1 + usual_ns))
-        self.waste = min(WASTE_LIMIT + 1, self.waste + wasted)
-        if self.waste >= WASTE_LIMIT:
-            self.demotes_until_ns = max(self.demotes_until_ns, now_ns + DEMOTING_TIMEOUTS * timeout_ns)
-
-    def doubt_idle_workers(self, since_ns: int) -> bool:
-        """Stop expecting late answers of the available workers that are idle since `since_ns`. Return whether any is.
-
-        Only answers correct the estimates of a worker. So a worker that seems too slow for all requests would never get
-        another request, even after it has recovered. Afterwards, `is_late_for` is false at these workers.
-        """
-        idle = [each for each in self.workers if each.is_idle_since(since_ns)]
-        for worker in idle:
-            worker.wariness = 0.0
-            worker.deviation_ns = max(worker.deviation_ns, worker.execution_ns / 2)
-        return bool(idle)
 
     # --- rests
     # A worker that has failed `RESTS_AFTER` times in a row rests for two rounds of turns, so it gets less than its even
-    # share. That costs nothing if the requests are bad: the rest ends as soon as all other workers are busy.
+    # share. That costs nothing if the requests are bad: the rest ends as soon as all other workers are busy. Failures
+    # that would be unlikely at the others make it rest for a time even then. Else it would empty the queue.
     #
-    # If another worker shows that the requests are good, the worker is *failing*. It then rests for a round for each
-    # failure in a row, and for a time even while requests wait. Else it would empty the queue of the busy workers.
-    def _count_failure(self, worker: PoolWorker, sent_ns: int, now_ns: int) -> None:
+    # But a burst of bad requests looks the same, so such a rest yields to a pressing request. It holds only if the
+    # worker is *failing*, which takes *strikes*: failures for different keys, between which others got good requests.
+    def _count_failure(self, request: Request, worker: PoolWorker, sent_ns: int, now_ns: int) -> None:
         """Count a failure, and let the worker rest. Requests that were in flight together count as one in a row."""
         worker.failure_share += FAILURE_WEIGHT * (1 - worker.failure_share)
         if sent_ns >= worker.counted_ns or not worker.failures_in_a_row:
             worker.failures_in_a_row = min(FAILURES_MAX, worker.failures_in_a_row + 1)
             worker.counted_ns = now_ns
+            if self._proven_ns >= worker.struck_ns and len(worker.strikes) < STRIKES_MAX:
+                worker.strikes.add(request.key if self._policy.has_keys else request.number)
+                worker.struck_ns = max(now_ns, self._proven_ns + 1)
         worker.failed_ns = now_ns
         worker.sampled_ns = -1
         if worker.failures_in_a_row < RESTS_AFTER:
             return
-        if not worker.is_failing and self._better_than(worker) is not None:
+        if not worker.is_failing and len(worker.strikes) > self._by_chance(worker, IMPLAUSIBLE):
             self._set_failing(worker, is_failing=True)
             because = f"it has answered none of its last {worker.failures_in_a_row} requests, unlike other workers"
             self._decisions.note("worker_failing", worker.name, because)
@@ -416,28 +394,35 @@ class WorkerPool:
         worker.is_failing = is_failing
         self.workers.health_changed()
 
-    def _better_than(self, worker: PoolWorker) -> PoolWorker | None:
-        """Return a well worker at which so many failures in a row would be very unlikely, or None."""
-        count = worker.failures_in_a_row
-        for other in self.workers.well(self._rng):
-            if 3 * (other.failures_in_a_row + 1) <= count and other.failure_share**count < UNLIKELY:
-                return other
-        return None
+    def _better_than(self, worker: PoolWorker) -> list[PoolWorker]:
+        """Return the well workers that have far fewer failures in a row."""
+        return [
+            each for each in self.workers.well(self._rng) if 2 * each.failures_in_a_row + 2 < worker.failures_in_a_row
+        ]
+
+    def _by_chance(self, worker: PoolWorker, probability: float) -> int:
+        """Return how many failures in a row the better workers would have with this probability."""
+        better = self._better_than(worker)
+        if not better:
+            return NEVER
+        # Each moving average has begun at 0. One more request that is half bad keeps a few answers from proving much.
+        seen = FAILURE_WEIGHT + sum([1 - (1 - FAILURE_WEIGHT) ** (each.answered + each.errors) for each in better])
+        share = (FAILURE_WEIGHT / 2 + sum([each.failure_share for each in better])) / seen
+        return int(math.log(probability, max(share, FAILURE_WEIGHT))) if share < 1 else NEVER
 
     def _rest(self, worker: PoolWorker, now_ns: int) -> None:
         """Hide a worker from a policy that chooses by speed or load, until the other workers have had their turns."""
         if not self._policy._chooses_by_load:
             return
-        better = self._better_than(worker) if worker.is_failing else None
-        rounds = RESTS_AFTER  # so each other worker can fail as often, and bad requests make no worker look failing
+        unlikely_count = worker.failures_in_a_row - self._by_chance(worker, UNLIKELY)
         worker.rests_until_ns = 0
-        if better is not None:
-            rounds = worker.failures_in_a_row
-            # Where many requests are bad, any worker has some failures in a row. Only the further failures count.
-            by_chance = int(math.log(UNLIKELY, max(better.failure_share, UNLIKELY)))
-            for_ns = (rounds - max(RESTS_AFTER, by_chance)) * max(REST_NS, int(better.execution_ns))
-            worker.rests_until_ns = now_ns + min(for_ns, EJECTED_NS_MAX)
-        worker.rests_until_turn = self._turn + rounds * self.workers.well_count
+        rounds = worker.failures_in_a_row if worker.is_failing else RESTS_AFTER
+        turns = rounds * self.workers.well_count
+        if unlikely_count > 0:
+            turns = max(turns, self.held_count)  # no sooner can the others answer a new request
+            each_ns = max([REST_NS, *[int(each.execution_ns) for each in self._better_than(worker)]])
+            worker.rests_until_ns = now_ns + min(unlikely_count * each_ns, EJECTED_NS_MAX)
+        worker.rests_until_turn = self._turn + turns
         self._waking_turn = min(self._waking_turn, worker.rests_until_turn)
         if not worker.is_resting:
             worker.is_resting = True
@@ -449,18 +434,27 @@ class WorkerPool:
             self._wake(worker)
         self._waking_turn = min([each.rests_until_turn for each in self.resting], default=NEVER)
 
-    def wake_one(self, now_ns: int) -> bool:
-        """End a rest early, since a request waits and no available worker can take it. Return whether one ended."""
-        rested = [each for each in self.resting if each.rests_until_ns <= now_ns and each.is_well and each.has_room]
-        if rested:
-            self._wake(min(rested, key=lambda each: (each.is_failing, each.rests_until_turn)))
-        return bool(rested)
+    def wake_one(self, now_ns: int, *, is_pressing: bool) -> None:
+        """End a rest early for a waiting request, if no available worker is idle."""
+        rested = self.rested(now_ns, is_pressing=is_pressing)
+        if rested and not any(each.idle_places for each in self.workers):
+            self._wake(min(rested, key=lambda each: (each.is_failing, len(each.held), each.rests_until_turn)))
 
-    def wake_unless_failing(self) -> None:
-        """End the rest of an idle worker that may only have had bad requests, if all available workers are busy."""
-        idle = [each for each in self.resting if not (each.is_failing or each.held) and each.is_well]
-        if idle and not any(each.idle_places for each in self.workers):
-            self._wake(min(idle, key=lambda each: each.rests_until_turn))
+    def rested(self, now_ns: int, *, is_pressing: bool) -> list[PoolWorker]:
+        """Return the workers with a free place whose rest may end early."""
+        if is_pressing:
+            over = [each for each in self.resting if each.rests_until_ns <= now_ns or not each.is_failing]
+        else:  # a rest for a time goes on while another worker has a place
+            over = [each for each in self.resting if each.rests_until_ns <= (0 if len(self.workers) else now_ns)]
+        return [each for each in over if each.is_well and each.has_room]
+
+    def probe(self, count: int, now_ns: int) -> None:
+        """Let an idle worker that rests or is ejected try again, for each of `count` requests that were lost."""
+        avoided = [each for each in self.workers.all.values() if each.is_resting or each.ejected_until_ns]
+        due = [each for each in avoided if not each.held and now_ns - each.failed_ns >= PROBE_NS]
+        for worker in sorted(due, key=lambda each: each.failed_ns)[:count]:
+            worker.ejected_until_ns = min(worker.ejected_until_ns, now_ns)
+            self._wake(worker)
 
     def _wake(self, worker: PoolWorker) -> None:
         if worker.is_resting:
@@ -473,6 +467,8 @@ class WorkerPool:
             self._set_failing(worker, is_failing=False)
             self._decisions.note("worker_well", worker.name, "it has answered")
         worker.failures_in_a_row = 0
+        worker.strikes.clear()
+        worker.rests_until_ns = 0
         self._wake(worker)
 
     # --- ejections and stalls
@@ -487,10 +483,11 @@ class WorkerPool:
                 worker.ejected_until_ns = 0
                 self._on_health_changed(worker)
                 self._decisions.note("worker_well", worker.name, "it may try again")
-            if worker.is_failing and self._better_than(worker) is None:
-                self._set_failing(worker, is_failing=False)
+            if (worker.is_failing or worker.rests_until_ns) and not self._better_than(worker):
                 worker.rests_until_ns = 0
-                self._decisions.note("worker_well", worker.name, "no other worker does better")
+                if worker.is_failing:
+                    self._set_failing(worker, is_failing=False)
+                    self._decisions.note("worker_well", worker.name, "no other worker does better")
             if self._has_stalled(worker, now_ns):
                 worker.is_stalled = True
                 self._on_health_changed(worker)

@@ -10,14 +10,13 @@ Any request can be removed at constant cost.
 
 from __future__ import annotations
 
-import math
 from collections import OrderedDict
 from collections.abc import Iterator
 from itertools import islice
 
 from zactor.errors import Overloaded
 
-from .workers import Request
+from .workers import FRESH_SHARE, Request
 
 LARGE_BYTES = 64 << 10
 """The size from which the transport of an answer counts (`RequestQueue.excuse`)."""
@@ -29,8 +28,8 @@ and not for its workers. Such a queue is a burst, which ends if the callers wait
 EXCUSED_NS_MAX = 3_000_000_000
 """The most transport time that is saved up. The answers of a batch come together, and then there is a pause."""
 
-DEMOTED = -math.inf
-"""The level of the requests that would be late, which is below all priorities."""
+DEMOTION = 0.5
+"""A late request loses so much priority. So it still goes before each request of a lower priority."""
 
 
 class RequestQueue:
@@ -107,7 +106,7 @@ class RequestQueue:
         self.size += request.size
 
     def _level(self, request: Request) -> OrderedDict[int, Request]:
-        key = DEMOTED if request.is_late else request.priority
+        key = request.priority - DEMOTION if request.is_late else request.priority
         level = self._levels.get(key)
         if level is None:
             level = self._levels[key] = OrderedDict()
@@ -121,14 +120,14 @@ class RequestQueue:
             self.size -= request.size
 
     def demote(self, request: Request) -> None:
-        """Move a request that would be late behind all other requests. It still counts for the limits."""
+        """Move a request that would be late behind the others of its priority. It still counts for the limits."""
         del self._level(request)[request.number]
         request.is_late = True
         self._level(request)[request.number] = request
 
-    def last_demoted(self, count: int) -> list[Request]:
-        """Return the last `count` requests that were demoted, in their order."""
-        return list(islice(reversed(self._levels[DEMOTED].values()), count))[::-1]
+    def level_of(self, request: Request) -> OrderedDict[int, Request]:
+        """Return the requests that have the same rank as this request, by number. Do not change them."""
+        return self._level(request)
 
     def sweep(self) -> None:
         """Remove all requests that are marked `has_ended`."""
@@ -166,6 +165,13 @@ class RequestQueue:
     def has_waited_too_long(self, request: Request, now_ns: int) -> bool:
         """Return whether to shed a request instead of sending it."""
         return not request.is_patient and now_ns - request.arrived_ns > self._target_ns and self.is_overloaded(now_ns)
+
+    def is_pressing(self, request: Request, now_ns: int) -> bool:
+        """Return whether a request is no longer fresh, or it or the queue is halfway to a limit."""
+        waited_ns = now_ns - request.arrived_ns
+        if 2 * self.count > self.count_max or 0 < FRESH_SHARE * (request.deadline_ns - request.arrived_ns) < waited_ns:
+            return True
+        return not request.is_patient and 2 * waited_ns > self._target_ns
 
     def too_old(self, now_ns: int) -> list[Request]:
         """Return the requests that have waited for over `target_ns` and may be shed. They stay in the queue."""

@@ -39,7 +39,7 @@ LAST_SHARE = 0.02
 """The weight of the newest sample in the moving average of the service time."""
 
 DEVIATION_SHARE = 1 / 8
-"""The weight of the newest sample in the mean deviation. It is high, so that a changed worker soon gets a chance."""
+"""The weight of the newest sample in the mean deviation. Only `least_ns` reads it, for users' policies."""
 
 FAST_NS = 500_000
 """A serial worker with a shorter service time is *fast*. A pick and a measurement for each of its requests would be
@@ -47,6 +47,9 @@ most of the balancer's work."""
 
 RESTS_AFTER = 2
 """The number of failures in a row from which a worker rests. A single refusal is ordinary."""
+
+FRESH_SHARE = 1 / 5
+"""A request is *fresh* until it has waited for this share of its timeout."""
 
 SCANNED_MAX = 32
 """The most workers that are compared for a request. In a larger pool, the best of a random sample is about as good."""
@@ -70,11 +73,11 @@ class Request(msgspec.Struct, eq=False):
       dropped under overload. If it fails, the client retries it, and the balancer does not.
     - `is_job` is true if the request is a background job, whose sender does not wait for the result.
     - `is_declined` is true if your method `pick` has chosen no worker for the request, although all workers were idle.
-    - `is_late` is true if the request would probably miss its deadline on every available worker. The balancer then
-      sends it only to a worker that is idle.
+    - `is_late` is true if the request has to let newer requests of its priority pass, because the workers keep missing
+      deadlines. It then waits until a worker is idle.
     - `tried` names the workers that have failed to handle the request, and `error` is the error to report.
     - `holders` is the number of workers that have the request now. `worker` is the last worker that it was sent to.
-    - `asker`, `message` and `service` are for the balancer's own use.
+    - `asker`, `message`, `service` and `picked` are for the balancer's own use.
     """
 
     number: int
@@ -98,6 +101,7 @@ class Request(msgspec.Struct, eq=False):
     is_job: bool = False
     is_declined: bool = False
     is_late: bool = False
+    picked: PoolWorker | None = None
 
 
 class PoolWorker:
@@ -144,6 +148,7 @@ class PoolWorker:
         "failed_ns",
         "failure_share",
         "failures_in_a_row",
+        "freed_ns",
         "given_back_ns",
         "held",
         "host",
@@ -154,7 +159,6 @@ class PoolWorker:
         "is_resting",
         "is_stalled",
         "is_stuck",
-        "late_ns",
         "latencies",
         "left",
         "load",
@@ -169,8 +173,9 @@ class PoolWorker:
         "sampled_ns",
         "says_credit",
         "since",
+        "strikes",
+        "struck_ns",
         "waits_for_batch",
-        "wariness",
         "weight",
     )
 
@@ -197,8 +202,7 @@ class PoolWorker:
         self.sampled_ns = -1  # the same time, if most further answers at that time need no measurement
         self.execution_ns = 0.0
         self.deviation_ns = 0.0  # the mean deviation of the service time
-        self.wariness = 0.0  # the share of its timeout that a request must have to spare; late requests raise it
-        self.late_ns = 0  # when a request that the worker had begun was last late
+        self.freed_ns = 0  # when the last request that the worker had begun has left it
         self.latencies = [0] * BUCKETS
         self.rate = 0.0
         self.rated = 0  # the value of `answered` when `rate` was measured
@@ -213,6 +217,8 @@ class PoolWorker:
         self.failure_share = 0.0  # the moving average of the share of requests that fail
         self.failures_in_a_row = 0
         self.counted_ns = 0  # when `failures_in_a_row` last grew
+        self.strikes: set[int] = set()  # the keys or numbers of those failures between which other workers answered
+        self.struck_ns = 0  # the time of the last strike
         self.is_failing = False
         self.is_resting = False  # the worker is not available until the pool has sent `rests_until_turn` requests
         self.rests_until_turn = 0
@@ -303,9 +309,6 @@ class PoolWorker:
     def least_ns(self, request: Request, now_ns: int) -> float:
         """Estimate the shortest time in which the worker could answer `request`, including the wait in its queue.
 
-        The balancer uses this optimistic estimate to decide whether the request would miss its deadline. The estimate
-        is the time for the worker's earlier requests, plus the time for `request` itself.
-
         Normally, `request` is assumed to take as long as the worker's usual request. It is assumed to take no time if
         its timeout is shorter than that usual time, since the client then probably knows that the request is quick.
         """
@@ -317,19 +320,12 @@ class PoolWorker:
         return count * self.execution_ns - 2 * self.deviation_ns * math.sqrt(count) - spent_ns
 
     def time_for_ns(self, request: Request, now_ns: int) -> float:
-        """Return the time that is left until a request's deadline.
-
-        If the worker has recently missed deadlines, a safety margin is subtracted.
-        """
-        return request.deadline_ns - now_ns - self.wariness * (request.deadline_ns - request.arrived_ns)
+        """Return the time that is left until a request's deadline."""
+        return request.deadline_ns - now_ns
 
     def is_late_for(self, request: Request, now_ns: int) -> bool:
         """Return whether the worker would very probably miss the deadline of a request that is sent now."""
-        if not self.wariness and self.execution_ns * (len(self.held) + 1) < request.deadline_ns - now_ns:
-            return False  # the usual case, at the cost of one call
-        # With widely spread service times `least_ns` is near 0, so the wariness also counts a share of the mean.
-        ahead_ns = 0 if self.is_parallel else self.execution_ns * len(self.held)
-        return max(self.least_ns(request, now_ns), self.wariness * ahead_ns) > self.time_for_ns(request, now_ns)
+        return self.least_ns(request, now_ns) > self.time_for_ns(request, now_ns)
 
     def observe(self, sent_ns: int, now_ns: int) -> None:
         """Record that the worker has answered a request that was sent at `sent_ns`.
@@ -441,10 +437,7 @@ class Workers:
 
     def first_in_time(self, request: Request, now_ns: int) -> PoolWorker | None:
         """Return an available worker that has a chance to meet the deadline of `request`, or None if there is none."""
-        for worker in self._available:
-            if not worker.is_late_for(request, now_ns):
-                return worker
-        return None
+        return next((each for each in self._available if not each.is_late_for(request, now_ns)), None)
 
     def weighted(self) -> list[str]:
         """Return the names of the workers whose weight is not 0."""

@@ -77,6 +77,7 @@ BALANCER = (
     Trial("balancer/slips", _trial("balancer-slips"), balancer.SLIPS, _BALANCER_UNITS),
     Trial("balancer/failing", _trial("balancer-failing"), balancer.FAILING, _BALANCER_UNITS),
     Trial("balancer/storm", _trial("balancer-storm"), balancer.STORM, _BALANCER_UNITS),
+    Trial("balancer/policies", _trial("balancer-policies")),
     Trial("balancer/files", "tests/nodes/balancer/files-trial.yaml"),
     SeededTests("balancer/core", ["nodes/balancer/test_core.py::test_whatever_happens_each_request_ends_once"]),
 )

@@ -6,7 +6,7 @@ A user's policy is a subclass of `Policy` in any file. The topology names it as 
 To ship a new policy with zactor:
 
 1. Write the subclass in a file of this folder. `least_request.py` is the shortest example.
-2. Add its name to `BY_NAME`, and to `WEIGHTED` if the policy reads `PoolWorker.weight`.
+2. Add its name to `BY_NAME`, and set `_is_weighted` if the policy reads `PoolWorker.weight`.
 3. Add a row to the table of policies in `../README.md`.
 
 The tests of the core and `tests/bench/balancer/queueing.py` then run the policy, since they read `BY_NAME`.
@@ -48,7 +48,7 @@ BY_NAME: dict[str, type[Policy]] = {
     "least_recently_used": LeastRecentlyUsed,
 }
 
-WEIGHTED = ("weighted_round_robin", "weighted_random", "least_request")
+WEIGHTED = tuple(name for name, kind in BY_NAME.items() if kind._is_weighted)
 """The shipped policies that use `weights`. Under all others only a weight of 0 has an effect."""
 
 

@@ -116,6 +116,7 @@ class CheckedPolicy(Policy):
         self._policy = policy
         self._report = report
         self._chooses_by_load = _inherits_choice_by_load(type(policy))
+        self._is_weighted = self._chooses_by_load and policy._is_weighted
         self._copy_attributes()
         for method in ("on_sent", "on_reply"):  # these run for each request, so only an override gets the check
             if getattr(getattr(policy, method), "__func__", None) is getattr(Policy, method):

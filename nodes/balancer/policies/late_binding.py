@@ -10,7 +10,7 @@ queue wait, while other workers are idle. Here a late worker attracts no request
    (`PoolWorker.expected_ns`) grows while a request is overdue, so a worker is avoided before its late answer comes.
 3. **The threshold rule.** A slow worker gets no request, even while idle, if the request would be done sooner by
    waiting for a fast worker (Lin and Kumar, "Optimal Control of a Queueing System with Two Heterogeneous Servers",
-   1984). So slow workers are used only when the queue is long.
+   1984). So slow workers are used only when the queue is long, or when the core finds a request pressing.
 
 `../pool.py` takes a very late or failing worker out of use, and `../core.py` rescues the requests that it holds.
 

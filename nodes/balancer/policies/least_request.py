@@ -15,6 +15,7 @@ class LeastRequest(Policy):
     """Compares the workers' outstanding requests, divided by their weights."""
 
     _chooses_by_load = True
+    _is_weighted = True
 
     def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:
         """Pick the worker with the fewest requests for its weight. Break a tie at random."""

@@ -15,6 +15,7 @@ class Performance(WeightedRoundRobin):
     """Weighted round robin in which a worker's weight is its measured throughput."""
 
     _chooses_by_load = True
+    _is_weighted = False
 
     def __init__(self) -> None:
         super().__init__()

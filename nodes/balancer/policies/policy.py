@@ -53,7 +53,8 @@ class Policy:
 
     # Only for the policies of this folder.
     _chooses_by_load = False  # a worker that fails fast would attract requests, so such a worker rests (`../pool.py`)
-    _is_custom = False  # a user has written the policy, so the balancer never overrides its choice
+    _is_weighted = False  # the policy follows the setting `weights`
+    _is_custom = False  # a user has written the policy
     _declined_reason = ""  # for errors and the log: why a custom policy may have kept a request from idle workers
 
     def pick(self, workers: Workers, request: Request, now_ns: int, rng: Random) -> PoolWorker | None:

@@ -22,6 +22,8 @@ TURNS_MAX = 1_000
 class WeightedRoundRobin(Policy):
     """Gives the workers turns in proportion to the setting `weights`."""
 
+    _is_weighted = True
+
     def __init__(self) -> None:
         # A heap of turns: due time, serial number, worker. Plain tuples, since a named tuple costs a call each pick.
         self._due: list[tuple[float, int, PoolWorker]] = []
@@ -34,12 +36,11 @@ class WeightedRoundRobin(Policy):
 
     def on_joined(self, worker: PoolWorker) -> None:
         """Schedule the worker's first turn, from the current virtual time."""
-        worker.cost = self  # marks the worker as present
         self._schedule(worker, self._now)
 
     def on_gone(self, worker: PoolWorker) -> None:
-        """Mark the worker as removed, so that its next turn is skipped."""
-        worker.cost = None
+        """Remove the worker's next turn."""
+        self._due = sorted([(due, turn, each) for due, turn, each in self._due if each is not worker])
 
     def _schedule(self, worker: PoolWorker, since: float) -> None:
         self._turns += 1
@@ -49,8 +50,6 @@ class WeightedRoundRobin(Policy):
         """Pick the worker whose turn is first. An unavailable worker loses its turn."""
         for _ in range(TURNS_MAX):
             due, _, worker = heappop(self._due)
-            if worker.cost is not self:
-                continue  # removed
             self._now = due
             self._schedule(worker, due)
             if worker.place >= 0:
@@ -59,7 +58,7 @@ class WeightedRoundRobin(Policy):
 
     def _skip_turns(self) -> PoolWorker:
         """Leap to the first turn of an available worker, and return the worker. All earlier turns are lost at once."""
-        turns = [(due, turn, worker) for due, turn, worker in sorted(self._due) if worker.cost is self]
+        turns = sorted(self._due)
         now, picked = next((due, worker) for due, _, worker in turns if worker.place >= 0)
         self._due = [(due - now, turn, worker) for due, turn, worker in turns if due > now]
         self._now = 0.0  # after such a leap, the steps of a heavy worker would be lost in rounding
@@ -71,6 +70,8 @@ class WeightedRoundRobin(Policy):
 
 class RoundRobin(WeightedRoundRobin):
     """Gives all workers equally many turns."""
+
+    _is_weighted = False
 
     def weight(self, worker: PoolWorker) -> float:
         """Return the same weight for each worker."""

@@ -17,6 +17,8 @@ DRAWS_MAX = 1_000
 class WeightedRandom(Policy):
     """Picks by rejection sampling, which needs no table: draws a worker, and accepts it in proportion to its weight."""
 
+    _is_weighted = True
+
     def __init__(self) -> None:
         self._heaviest = 0.0
 

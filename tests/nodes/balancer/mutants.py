@@ -389,8 +389,8 @@ STORM = (
     Mutant(
         "a request is sent however late it will be",
         CORE,
-        "if now_ns < pool.demotes_until_ns and request.deadline_ns and not (request.is_patient or request.is_stream):",
-        "if False:",
+        "now_ns < pool.lateness.demotes_until_ns",
+        "False",
     ),
 )
 """Found where callers try again."""

@@ -147,6 +147,19 @@ def test_a_request_ends_when_all_have_failed_at_it(world: World) -> None:
     assert world.ends[request.number] == ["ActorFailed"]
 
 
+def test_a_retry_that_is_given_back_still_avoids_the_worker_that_has_failed() -> None:
+    world = World("round_robin", workers=2)
+    request = world.admit(is_idempotent=True)
+    world.act()
+    world.fail(request)
+    world.act()
+
+    for _ in range(2):
+        world.balancer.given_back(request, world.worker(request), world.now_ns)
+        world.act()
+        assert world.worker(request).name == "w1"
+
+
 def test_whoever_fails_often_is_left_alone_for_a_while(world: World) -> None:
     world.warm()
     bad = world.balancer.workers.all["w0"]

@@ -89,6 +89,7 @@ def test_a_worker_that_begins_to_refuse_does_not_empty_the_queue_of_busy_workers
     shop.bad = {"a", "b"}
 
     assert shop.run(90, callers=12)["failed"] <= 36
+    shop.run(90, callers=12)
     assert shop.failing() == ["a", "b"]
 
 

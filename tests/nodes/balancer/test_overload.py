@@ -8,10 +8,10 @@ from random import Random
 import pytest
 
 from nodes.balancer.core import Balancer, BalancerSettings, Places
+from nodes.balancer.lateness import DEMOTING_TIMEOUTS, WASTE_LIMIT
 from nodes.balancer.policies import BY_NAME
 from nodes.balancer.policies.checked import CheckedPolicy
 from nodes.balancer.policies.policy import Policy
-from nodes.balancer.pool import DEMOTING_TIMEOUTS, WASTE_LIMIT
 from nodes.balancer.workers import Request
 from tests.nodes.balancer.test_core import MS_NS, World
 from tests.nodes.balancer.test_limits import admit
@@ -114,15 +114,14 @@ def test_a_lasting_overload_gets_most_of_the_capacity_also_after_the_workers_hav
 
 
 @pytest.mark.parametrize("places", [0, 2])
-@pytest.mark.parametrize(("execution_ms", "wariness"), [(100, 7 / 8), (100, 5 / 8), (450, 0), (450, 0.5), (3000, 0.5)])
+@pytest.mark.parametrize("execution_ms", [100, 450, 3000])
 @pytest.mark.parametrize("policy", ["late_binding", "least_request"])
-def test_a_worker_that_was_slow_or_late_is_used_again_when_it_is_needed(policy, execution_ms, wariness, places):
+def test_a_worker_that_was_slow_or_late_is_used_again_when_it_is_needed(policy, execution_ms, places):
     storm = Storm(policy, places)
     storm.run(3, 0.7)
     worker = storm.world.balancer.workers.all["b"]
     worker.execution_ns = execution_ms * MS_NS
-    worker.wariness = wariness
-    storm.world.balancer.pool.demotes_until_ns = storm.world.now_ns + MINUTE_NS
+    storm.world.balancer.pool.lateness.demotes_until_ns = storm.world.now_ns + MINUTE_NS
 
     storm.run(3, 0.7)
 
@@ -172,7 +171,7 @@ def answer_in_100_ms(world: World, count: int, waits_ms: int = 0) -> None:
 def busy_world(settings: BalancerSettings = BalancerSettings()) -> tuple[World, Request]:  # noqa: B008
     """Return a pool of one worker that takes 100 ms and was late 4 s ago, and the request that it has just begun."""
     world = World(workers=1, settings=settings)
-    answer_in_100_ms(world, 3, waits_ms=450)
+    answer_in_100_ms(world, WASTE_LIMIT + 1, waits_ms=450)
     answer_in_100_ms(world, 40)
     current = world.admit()
     world.act()
@@ -182,7 +181,7 @@ def busy_world(settings: BalancerSettings = BalancerSettings()) -> tuple[World, 
 
 def test_a_younger_request_passes_a_request_that_would_be_late() -> None:
     world, _ = busy_world()
-    late, timely = world.admit(150), world.admit(250)
+    late, timely = world.admit(150), world.admit(600)
 
     world.act()
 
@@ -193,7 +192,7 @@ def test_a_younger_request_passes_a_request_that_would_be_late() -> None:
 
 def test_rare_late_requests_do_not_add_up() -> None:
     world = World(workers=1)
-    for _ in range(5):
+    for _ in range(2 * WASTE_LIMIT):
         answer_in_100_ms(world, 1, waits_ms=450)
         answer_in_100_ms(world, 40)
     world.sent.clear()
@@ -238,21 +237,16 @@ def test_a_free_worker_gets_requests_whose_timeout_is_shorter_than_its_usual_tim
     assert list(world.ends.values())[-3:] == [["answered"]] * 3
 
 
-@pytest.mark.parametrize(
-    ("count", "waste", "sent_count"), [(1, WASTE_LIMIT + 1, 1), (2, WASTE_LIMIT + 1, 0), (2, 1, 1)]
-)
-def test_an_idle_worker_gets_a_request_without_a_chance_if_it_is_alone_or_little_was_wasted(count, waste, sent_count):
+def test_an_idle_worker_gets_the_newest_late_request_before_any_of_a_lower_priority():
     world, current = busy_world()
-    world.balancer.pool.waste = waste
-    for _ in range(count):
-        world.admit(150)
+    _, newest, _ = world.admit(150, priority=1), world.admit(150, priority=1), world.admit(5000)
     world.act()
     world.act(100)
 
     world.answer(current)
     world.act()
 
-    assert len(world.sent) == sent_count
+    assert world.sent == [newest]
 
 
 def test_a_request_that_is_demoted_counts_for_the_limit_of_the_queue_until_it_is_withdrawn() -> None:
@@ -266,28 +260,11 @@ def test_a_request_that_is_demoted_counts_for_the_limit_of_the_queue_until_it_is
     assert world.balancer.waiting == 0
 
 
-def test_a_request_waits_for_a_fast_worker_rather_than_be_late_at_a_slow_one() -> None:
-    world = World("least_recently_used", workers=2)
-    fast, slow = world.balancer.workers.all.values()
-    fast.answered = slow.answered = 20
-    world.balancer.pool.demotes_until_ns = world.now_ns + MINUTE_NS
-    fast.execution_ns, slow.execution_ns = 10.0 * MS_NS, 100.0 * MS_NS
-    current = world.admit()
-    world.act()
-    request = world.admit(120)
-
-    world.act(30)
-    world.answer(current)
-    world.act()
-
-    assert (request.worker, request.is_late) == (fast, False)
-
-
 @pytest.mark.parametrize("is_begun", [False, True])
 def test_requests_that_expire_in_a_mailbox_or_just_after_their_start_waste_too_little(is_begun: bool) -> None:
-    world = World(workers=1)
+    world = World("round_robin", workers=1)
     answer_in_100_ms(world, 40)
-    for _ in range(5):
+    for _ in range(2 * WASTE_LIMIT):
         current, expiring = world.admit(), world.admit(TIMEOUT_MS)
         world.act(TIMEOUT_MS - 100)
         world.act(99)
@@ -298,12 +275,8 @@ def test_requests_that_expire_in_a_mailbox_or_just_after_their_start_waste_too_l
         world.balancer.given_back(expiring, world.worker(expiring), world.now_ns)
         if not is_begun:
             world.answer(current)
-    world.sent.clear()
-    requests = [world.admit(), world.admit(150)]
 
-    world.act()
-
-    assert world.sent == requests
+    assert not world.balancer.pool.lateness.demotes_until_ns
 
 
 class FirstByName(Policy):
@@ -320,8 +293,7 @@ def test_a_pick_that_would_be_late_stands_only_for_the_policy_of_a_user(is_custo
     for each in ("idle", "busy"):
         world.balancer.join(each)
         answer_in_100_ms(world, 40)
-    world.balancer.workers.all["idle"].answered_ns = world.now_ns  # the estimate of a long idle worker is not trusted
-    world.balancer.pool.demotes_until_ns = world.now_ns + MINUTE_NS
+    world.balancer.pool.lateness.demotes_until_ns = world.now_ns + MINUTE_NS
     world.admit()
     request = world.admit(150)
 

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from nodes.balancer.policies import BY_NAME
 from tests.nodes.balancer.mutants import FAILING, STORM
 from tests.support.mutants import Mutant
-from tests.support.trials import verdict_of
+from tests.support.trials import ROOT, verdict_of
+from zactor.sim.runner import plan_of, run
+from zactor.topology.read import load
 
 pytestmark = pytest.mark.costly
 
@@ -36,3 +39,13 @@ def test_the_good_workers_are_used_and_the_judge_notices_if_not(name: str, mutan
 
     assert verdict == "violation"
     assert "good workers could have done" in because
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize(("seed", "policy"), list(enumerate(BY_NAME, 1)))
+def test_each_policy_uses_the_good_workers(seed: int, policy: str) -> None:
+    topology = load(ROOT / "configs/trials/balancer-policies-trial.yaml", overrides=[f"work.policy={policy}"])
+
+    result = run(topology, plan_of(topology, seed))
+
+    assert (result.verdict, result.because) == ("ok", "")
