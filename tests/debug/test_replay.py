@@ -18,7 +18,7 @@ from zactor.debug.replay import Replay, ReplayOutcome
 from zactor.errors import DiskFailed, DiskFull, UserError
 from zactor.message import Bulk, Message, Ref, encode
 from zactor.recording.extract import ActorExtract
-from zactor.recording.file import Mapped, Recording, read
+from zactor.recording.file import TIMELINE, Mapped, Recording, read
 from zactor.recording.recorder import Recorder
 from zactor.recording.values import PIECE_BYTES
 from zactor.sim.virtual import Outside, Virtual
@@ -181,7 +181,7 @@ def test_a_flipped_byte_anywhere_is_told_with_the_first_output_that_may_be_due_t
     recorded = Recorded(tmp_path / "p.rec", ears=ears).add(12)
     recorded.recorder.close()
     content = recorded.path.read_bytes()
-    records = dict(recorded.read().records)
+    records = dict(sorted(recorded.read().records, key=lambda each: each[1][0] not in TIMELINE))
     lot = random.Random(ears)
     for at in lot.sample(range(len(content)), 240):
         damaged = bytearray(content)
@@ -193,7 +193,7 @@ def test_a_flipped_byte_anywhere_is_told_with_the_first_output_that_may_be_due_t
 
         assert recording.damage, at
         begins = max((offset for offset in records if offset <= at), default=None)
-        if begins is None or records[begins][1] == "ears":
+        if begins is None or records[begins][0] in TIMELINE or records[begins][1] == "ears":
             continue  # what a segment begins with is no record, and this one is not about the adder
         assert outcome.difference is not None, at
         assert outcome.difference.output, at

@@ -24,6 +24,7 @@ INSIDE = (
     "zactor/kernel/",
     *(f"zactor/{stem}.py" for stem in ("actor", "context", "declarations", "classes/handlers")),
     *(f"zactor/debug/{stem}.py" for stem in ("replay", "alone", "surroundings", "whatif")),
+    "zactor/recording/timeline.py",
     "zactor/sim/holding.py",
     "zactor/sim/light/links.py",
     "zactor/sim/light/waits.py",

@@ -441,6 +441,8 @@ static void dropped(Scan *scan, Reader *reader)
     }
 }
 
+enum { HANDLER = 11, LAP, FINISHED = 2, RETURNED = LEFT, AWAITS = LEFT | ASK, WORKED = LEFT | TIMER };
+
 static void entry(Scan *scan, Reader *reader)
 {
     const uint8_t *start = reader->at;
@@ -458,6 +460,17 @@ static void entry(Scan *scan, Reader *reader)
     case SETTLED: settled(scan, reader), used = 4; break;
     case INPUT: input(scan, reader, target), used = 5; break;
     case CHECKPOINT: skip(reader, 6), mailbox(scan, reader, target), used = 9; break;
+    case LAP:
+        scan->now = number(reader), used = 3;
+        add(scan, &scan->answers, &(Answer){number(reader), scan->now, 0, WORKED}, 32);
+        break;
+    case HANDLER: {
+        uint64_t state = number(reader), id = number(reader);
+        if (state <= FINISHED)
+            add(scan, &scan->answers, &(Answer){id, scan->now, 0, state == FINISHED ? RETURNED : AWAITS}, 32);
+        used = 3;
+        break;
+    }
     case DROPPED:
         if (fields >= 4)
             dropped(scan, reader), used = 4;

@@ -39,6 +39,7 @@ from zactor.recording.file import (
     SETTLED,
     TAKEN,
     TAKEN_COUNT,
+    TIMELINE,
     Recording,
 )
 from zactor.recording.mailbox import RecordedMailbox, each_row
@@ -217,7 +218,7 @@ class ActorExtract:
                 self._mailbox.drop(first, count)
         elif kind == CHECKPOINT and record[ACTOR] == self.name:
             self._checkpoint(*record[2:])
-        elif kind not in (HEAD, TAKEN, CHECKPOINT, ENDED):
+        elif kind not in (HEAD, TAKEN, CHECKPOINT, ENDED) and kind not in TIMELINE:
             raise ValueError(f"the recording contains data of the unknown kind {kind}")
 
     def _checkpoint(
@@ -394,6 +395,8 @@ def _names(recording: Recording, damaged: Container[int]) -> set[str]:
 def _is_of_others(record: list[Any], others: Container[str]) -> bool:
     """Return whether a damaged but readable entry of a recording concerns only the actors in `others`."""
     kind = record[KIND]
+    if kind in TIMELINE:  # no replay reads these
+        return True
     if kind == OUTPUTS:
         names = [name for name, _, _ in record[1]]
     elif kind in OF_ONE:

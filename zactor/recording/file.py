@@ -39,10 +39,15 @@ from zactor.system.checksum import crc32c
 from zactor.system.files import allocate, populate, populates_once
 from zactor.values.secret import blanked, has_secret
 
-FORMAT = 2
-MAGIC = b"zactrec%c" % FORMAT
+FORMAT = 3
+OLDEST_FORMAT = 2
+"""Format 2 lacks the entries from `HANDLER` on."""
+
+MAGIC = b"zactrec%c" % OLDEST_FORMAT
+"""Both formats have the same segments. So an older zactor finds the head, and names the version that it needs."""
 
 HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT, ENDED = range(11)
+HANDLER, LAP, IDLE, WAITING, POSTED, STALLED = TIMELINE = range(11, 17)
 """Kinds of entries. An entry is a list that begins with its kind:
 
 | entry | content |
@@ -58,8 +63,15 @@ HEAD, RECEIVED, SENT, MAIL, TAKEN, SETTLED, INPUT, OUTPUTS, DROPPED, CHECKPOINT,
 | `CHECKPOINT, actor, module, class, generation, spawned, state, rng, rows` | a state from which a replay can begin |
 | the same, and `variables` | a checkpoint with the context variables that `on_start` has left |
 | `ENDED, reason` | the last entry of a recording that has ended before its process |
+| `HANDLER, state, id` | a handler of this turn suspends, ends or waits for a place; a batch adds its size |
+| `LAP, end, id, length, work, actor` | work of over 1 ms within a turn, for the message with this id |
+| `IDLE` | the last turn has ended, and no recorded turn follows at once |
+| `WAITING, token, sort, id, detail, line` | the handler of a message begins a wait; the last two are optional |
+| `POSTED, target, is local, row` | an ask that waits for a connection, or in a shut mailbox of this process |
+| `STALLED, end, length` | a timer was overdue for so long |
 
 In the first entry of a turn, `turn` is the kernel's sequence, token, stamp and time. In later entries, `turn` is None.
+Only traces read the entries of `TIMELINE`. `zactor/kernel/timeline.py` has their states and sorts.
 """
 
 ROUTED = "routed"
@@ -474,7 +486,7 @@ def _read(path: Path, content: bytes, starts: list[_Start], *, head_only: bool) 
             f"{path}: nothing in this recording can be read ({'; '.join(recording.damage) or 'it is empty'})"
         )
     found = recording.head[HEAD_FORMAT]
-    if found != FORMAT and not any(place.first == 0 for place in recording.doubtful):
+    if found not in (OLDEST_FORMAT, FORMAT) and not any(place.first == 0 for place in recording.doubtful):
         raise _other_format(path, found, version_of(recording.head))
     return recording
 
@@ -625,6 +637,7 @@ class EntrySearch:
     def __init__(self, path: Path) -> None:
         self._content, self._segments = _opened(path)
         self.head = _read(path, self._content, self._segments, head_only=True).head
+        self.path = path
         self._starts: dict[int, list[int]] = {}
 
     def find(self, needle: bytes) -> Iterator[tuple[tuple[int, int], Payload]]:
@@ -665,6 +678,43 @@ class EntrySearch:
         for following in range(number, len(self._segments)):
             for each in range(index if following == number else 0, len(self._records_of(following))):
                 yield from self._read(following, each)
+
+    def sound_after(self, place: tuple[int, int]) -> Iterator[tuple[tuple[int, int], list[Payload] | None]]:
+        """Yield the place and the entries of each record from `place` on. None stands for damaged or lost ones."""
+        number, first = place
+        for following in range(number, len(self._segments)):
+            segment = self._segments[following]
+            starts = self._records_of(following)
+            if following > number and segment.ordinal != self._segments[following - 1].ordinal + 1:
+                yield (following, -1), None
+            for index in range(first if following == number else 0, len(starts)):
+                is_sound = _is_record(self._content, segment.ordinal, starts[index], segment.end)
+                yield (following, index), [entry for _, entry in self._read(following, index)] if is_sound else None
+            end = self._end_of(following, -1) if starts else segment.end
+            if self._content[end : end + len(END)].strip(b"\0"):
+                yield (following, len(starts)), None
+
+    def after_damage(self, first: tuple[int, int], last: tuple[int, int]) -> tuple[int, int]:
+        """Return the earliest place from `first` on, from which all records before `last` match their checksums."""
+        while last > first:
+            number, index = place = self.before(last, 1)
+            segment = self._segments[number]
+            starts = self._records_of(number)
+            if not starts or not _is_record(self._content, segment.ordinal, starts[index], segment.end):
+                break
+            last = place
+        return last
+
+    def end(self) -> tuple[int, int]:
+        """Return the place after the last record."""
+        number = len(self._segments) - 1
+        return number, len(self._records_of(number))
+
+    def has_end_mark(self) -> bool:
+        """Return whether the file ends as a running or killed process leaves it, and is neither closed nor cut."""
+        number, count = self.end()
+        end = self._end_of(number, -1) if count else 0
+        return self._content[end : end + len(END)] == END
 
     def before(self, place: tuple[int, int], count: int) -> tuple[int, int]:
         """Return the place of the record that lies `count` records before `place`, or else of the first record."""

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import functools
 import inspect
+import sys
 from collections.abc import Iterable
 from typing import Any
 
 import msgspec
 
 from zactor.actor import Actor, describe
+from zactor.errors import is_own_file
 from zactor.kernel.formats.layouts import answer_layout, layout_of
 from zactor.message import Opaque
 from zactor.values.secret import BLANK, holds_secret
@@ -36,6 +38,13 @@ class Code(msgspec.Struct, frozen=True, array_like=True):
 
     nodes: list[str]
     handlers: dict[str, Handling]
+    is_shipped: bool | None = None
+    """Whether the class is a part of zactor. Older recordings do not say."""
+
+
+def is_shipped(kind: type) -> bool:
+    """Return whether an actor class is a part of zactor or of its systems."""
+    return is_own_file(getattr(sys.modules.get(kind.__module__), "__file__", None) or "")
 
 
 @functools.lru_cache(maxsize=1024)

@@ -36,6 +36,7 @@ from zactor.recording.file import (
     DROPPED,
     FORMAT,
     HEAD,
+    IDLE,
     INPUT,
     INPUT_VALUES,
     MAIL,
@@ -48,7 +49,7 @@ from zactor.recording.file import (
     Mapped,
     Sink,
 )
-from zactor.recording.handlers import Code, handlers_of, without_secrets
+from zactor.recording.handlers import Code, handlers_of, is_shipped, without_secrets
 from zactor.recording.machines import machine_of, shapes_of
 from zactor.recording.pieces import gaps, keep_pieces
 from zactor.recording.rows import (
@@ -61,12 +62,13 @@ from zactor.recording.rows import (
     run_rows,
     timer_row,
 )
+from zactor.recording.timeline import TimelineRecorder
 from zactor.recording.values import FUNCTIONS, NotRecordable, freeze, operation_digest, recent, unkept
 from zactor.recording.variables import frozen_variables
 from zactor.values.bulk import packed_alone
 from zactor.values.codec import encoded, packer, widened
 from zactor.version import VERSION
-from zactor.world import Operation
+from zactor.world import Hear, Operation
 
 CHECKPOINT_ITEMS_MAX = 10_000
 """An actor whose state has more values gets no checkpoint: writing the state would take longer than a turn."""
@@ -109,10 +111,11 @@ Entry = tuple[Any, ...]
 class Track:
     """The recorder's state for one actor: which part of the mailbox is recorded, and how messages can be written."""
 
-    __slots__ = ("gone", "has_gaps", "is_plain", "packs", "seen", "transient")
+    __slots__ = ("gone", "has_gaps", "is_plain", "packs", "posted", "seen", "transient")
 
     def __init__(self, cell: Cell) -> None:
         self.seen = 0  # how many messages at the head of the mailbox are recorded already
+        self.posted = 0  # the id of the last ask that was recorded while it waited in the mailbox
         self.gone = 0  # how many messages from other processes have left the mailbox
         self.has_gaps = False  # whether the mailbox has lost the order of the frames
         self.transient = False  # whether the actor's state is unfit for a checkpoint
@@ -135,7 +138,7 @@ class Recorder:
         self._kinds: dict[Any, set[str]] = {}  # the classes that the head describes, with the names of their nodes
         self._machines: dict[Any, set[str]] = {}  # the classes of state machines, with the nodes that run them
 
-        self._pending: list[Entry] = []  # the entries that wait for the next record
+        self._pending: list[Entry] = []  # the entries that wait for the next record; always the same list
         self._pending_bytes = 0  # the size of the pending frames and states
         self._outputs: list[tuple[str, Any, Any]] = []  # (actor, kind, digest), or (actor, number, operation)
         self._outputs_max = self._payload_max // PENDING_SHARE // OUTPUT_BYTES
@@ -161,6 +164,8 @@ class Recorder:
         }
         self.is_new_turn = True  # the kernel sets it for each turn; only a turn's first entry has a `when`
         sink.on_segment = self._begin_segment
+        self._is_in_turn = False  # whether no `IDLE` follows the last recorded turn yet
+        self._timeline = TimelineRecorder(kernel, self._pending.append, self._write, self.write_soon)
         kernel.tap = self
 
     def assert_invariants(self) -> None:
@@ -183,6 +188,7 @@ class Recorder:
         """Write the pending entries, detach from the kernel, and close the sink."""
         self.flush()
         self._kernel.tap = None
+        self._timeline.detach()
         self._sink.close()
 
     def write_waiting(self) -> None:
@@ -207,6 +213,8 @@ class Recorder:
         message, and a row or a run (see `rows.py`) for local messages.
         """
         if not cell.recorded:
+            if self._is_in_turn:
+                self._end_turn()
             return
         kernel = self._kernel
         when = None
@@ -215,6 +223,7 @@ class Recorder:
                 self._when(cell) if self._wanted else (kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns)
             )
             self.is_new_turn = False
+            self._is_in_turn = True
         track: Track = cell.track or self._track(cell)
         if count > 1:
             self._several(cell, track, when, count)
@@ -318,12 +327,15 @@ class Recorder:
         An answer from another process is recorded by its id alone, since a frame has the content.
         """
         if not cell.recorded:
+            if self._is_in_turn:
+                self._end_turn()
             return count
         kernel = self._kernel
         when = None
         if self.is_new_turn:
             when = (kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns)
             self.is_new_turn = False  # no checkpoint is tried: an actor with waiting inputs cannot have one
+            self._is_in_turn = True
         if count == 1:
             wait, value, error = cell.inputs[0]  # type: ignore[index]
             if error is None and wait is not None and wait.target is not None:
@@ -370,6 +382,8 @@ class Recorder:
             if kind == "boot" and cell.parent is None:
                 # the head still describes the class, and blanks its secret settings
                 self._kinds.setdefault(cell.kind, set())
+            elif kind == "timer" and self._is_in_turn:
+                self._end_turn()
             return
         if kind == ROUTED:  # the entity gets only the router's attempts, and never this very message
             self._routed(*values)
@@ -411,6 +425,8 @@ class Recorder:
             self._outputs.append((cell.name, "operation", operation_digest(number, operation)))
         else:
             self._outputs.append((cell.name, number, operation))
+        if number and operation.__class__ is not Hear:
+            self._timeline.operation(number, operation)
 
     def received(
         self, process: str, heard_ns: int, frame: bytes, blobs: Sequence[bytes], checksums: Sequence[int] = ()
@@ -445,6 +461,12 @@ class Recorder:
 
     def flush(self) -> None:
         """Write the pending entries and some checkpoints. The kernel calls this between turns, when a pass ends."""
+        if self._timeline.shut:
+            self._timeline.post_shut_mail()
+        if self._is_in_turn:  # `_end_turn`, written out: each pass comes here
+            self._is_in_turn = False
+            if self._pending or self._outputs or not self._keep(((IDLE,),)):
+                self._pending.append((IDLE,))
         if self._pending or self._outputs:
             self._write_pending()
         if self._rolled:
@@ -460,6 +482,11 @@ class Recorder:
             recent.clear()
         if gaps:
             self._note_gap(gaps.pop())
+
+    def _end_turn(self) -> None:
+        """Record that the last turn is over, so that its message is not blamed for a later crash or hang."""
+        self._is_in_turn = False
+        self._write((IDLE,))
 
     def _note_gap(self, size: int) -> None:
         """Log once that a full recording lacks the content of a message. A simulation logs alike without a recorder."""
@@ -516,6 +543,7 @@ class Recorder:
             self._checkpoint(cell)
         kernel = self._kernel
         self.is_new_turn = False
+        self._is_in_turn = True
         return kernel.sequence, kernel.waits.token, kernel.hlc, kernel.now_ns
 
     def _write(self, entry: Entry) -> None:
@@ -534,20 +562,18 @@ class Recorder:
                 return
             self._append(payload)
         if pending:
-            self._written()
-
-    def _written(self) -> None:
-        """Empty the list of entries that wait to be recorded, since they are written now."""
-        self._pending = []
-        self._pending_bytes = 0
-        self._reader = None
+            pending.clear()
+            self._pending_bytes = 0
+            self._reader = None
 
     def _write_pending(self) -> None:
         if self._outputs:
             self._digest()
-        pending = self._pending
-        self._written()
-        self._append(encode(pending))
+        entries = tuple(self._pending)
+        self._pending.clear()
+        self._pending_bytes = 0
+        self._reader = None
+        self._append(encode(entries))
 
     def _append(self, payload: bytes, frame: bytes = b"") -> None:
         try:
@@ -574,7 +600,8 @@ class Recorder:
         if self._kernel.tap is None:
             return
         self._kernel.tap = None
-        self._pending = []
+        self._timeline.detach()
+        self._pending.clear()
         self._outputs = []
         recent.clear()
         if isinstance(self._sink, Mapped):
@@ -660,7 +687,7 @@ class Recorder:
             for each in about["instances"]:
                 if getattr(each, "name", None) in kernel.cells:
                     self._kinds.setdefault(kernel.cells[each.name].kind, set()).add(each.name)
-            code = [Code(sorted(nodes), handlers_of(kind)) for kind, nodes in self._kinds.items()]
+            code = [Code(sorted(nodes), handlers_of(kind), is_shipped(kind)) for kind, nodes in self._kinds.items()]
             about = without_secrets(about, self._kinds) | {"code": code, "python": sys.version.split()[0]}
             if self._machines:
                 about["machines"] = [(sorted(nodes), shapes_of(each)) for each, nodes in self._machines.items()]

@@ -21,6 +21,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.kernel.formats.wire import decode_frame, targets_of, unbundled, unfolded
+from zactor.kernel.timeline import FINISHED
 from zactor.message import UNDECODABLE, Opaque
 from zactor.recording.compile import compiled_path
 from zactor.recording.fields import BootRow, TimerRow, named
@@ -29,8 +30,10 @@ from zactor.recording.file import (
     CHECKPOINT,
     CHECKPOINT_ROWS,
     DROPPED,
+    HANDLER,
     HEAD,
     INPUT,
+    LAP,
     MAIL,
     RECEIVED,
     SENT,
@@ -53,6 +56,11 @@ FAR = 4  # the row comes from a frame
 LOST = 8
 FAILED = 16
 LEFT = 32  # an answer that this process sent
+
+# With these flags, a row among the answers is no answer, but tells of the message's handler at that time.
+RETURNED = LEFT
+AWAITS = LEFT | ASK
+WORKED = LEFT | TIMER
 
 MESSAGE = struct.Struct("=6Q4I")
 """The fields of `MessageRow`."""
@@ -228,6 +236,13 @@ class Scanner:
             self._replace_mailbox(entry[ACTOR], entry[CHECKPOINT_ROWS])
         elif kind == DROPPED and len(fields) == 3:  # older recordings do not name the actor
             self._dropped(*fields)
+        elif kind == LAP:
+            self._now, number, *_ = fields
+            self._answers += ANSWER.pack(number, self._now, 0, WORKED)
+        elif kind == HANDLER:
+            state, number, *_ = fields
+            if state <= FINISHED:
+                self._answers += ANSWER.pack(number, self._now, 0, RETURNED if state == FINISHED else AWAITS)
         elif kind == HEAD:
             self._head = self._body(entry)
 

@@ -30,6 +30,7 @@ from zactor.kernel.actors.tasks import begin, call, no_answer
 from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, BatchAsk, Cell, Mail, chain_of, without_ask
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.formats.wire import ENDLESS_NS, SHIELDED, opaque_parts
+from zactor.kernel.timeline import BATCHED, HANDLER, IN_HANDLER, LAP_NS, QUEUED
 from zactor.kernel.tracing import enter_batch
 from zactor.kernel.versions import read_for, read_message, twin_of
 from zactor.message import BUILT_IN, Opaque, format_id
@@ -150,6 +151,8 @@ class Dispatcher:
                 queue.waiting[self._arrivals] = mail
                 self._positions[mail.id] = (name, self._arrivals)
                 self._counted(1)
+                if self._kernel.timeline is not None and self._cell.recorded:
+                    self._kernel.timeline.note((HANDLER, QUEUED, mail.id))
                 return
         self._begin(handler, mail)
 
@@ -197,7 +200,11 @@ class Dispatcher:
                 _, mail = queue.waiting.popitem(last=False)
                 self._positions.pop(mail.id, None)
                 self._counted(-1)
+                if kernel.timeline is not None and cell.recorded:
+                    kernel.timeline.begun(mail)
                 self._begin(self.handler_of(mail), mail)
+                if kernel.timeline is not None and (now_ns := kernel.world.now_ns()) - kernel.lap_ns > LAP_NS:
+                    kernel.timeline.lap(cell, mail.id, IN_HANDLER, now_ns)
 
     # --- handlers
     def _begin(self, handler: Handler | None, mail: Mail) -> None:
@@ -290,6 +297,8 @@ class Dispatcher:
             return
         if kernel.tap is not None:
             kernel.output(cell, "batch", len(mails))
+        if kernel.timeline is not None and cell.recorded:
+            kernel.timeline.note((HANDLER, BATCHED, mails[0].id, len(mails)))
         messages = [mail.message for mail in mails]
         if handler.takes_laters:
             kernel._last = self._call_with_laters(handler, mails, messages)

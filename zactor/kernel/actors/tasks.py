@@ -24,6 +24,7 @@ from zactor.context import Later
 from zactor.errors import Cancelled, Refused
 from zactor.kernel.actors.awaiting import wrong_await
 from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask
+from zactor.kernel.timeline import FINISHED, HANDLER, HOLDING, SUSPENDED
 from zactor.kernel.tracing import enter
 from zactor.message import Envelope, Ref, format_id
 
@@ -178,6 +179,10 @@ def begin(
         cell.tasks = {}
     cell.tasks[task] = None  # callers find the new task as the last key: see `Dispatcher._hold_place`
     cell.held = cell.held or busy
+    if kernel.timeline is not None and cell.recorded:
+        kernel.timeline.note((HANDLER, HOLDING if busy else SUSPENDED, mail.id))
+        if busy and cell.mailbox:
+            kernel.timeline.shut[cell] = None
     ask = mail.ask
     if ask is not None:
         kernel.serving[ask.id] = task
@@ -244,6 +249,8 @@ def _ended(kernel: Kernel, cell: Cell, task: Task) -> None:
     """Remove a suspended handler that has ended."""
     assert cell.tasks is not None
     del cell.tasks[task]
+    if kernel.timeline is not None and cell.recorded:
+        kernel.timeline.note((HANDLER, FINISHED, task.mail.id))
     if task.busy:
         cell.held = cell.is_closed or cell.state != "ready"
     if task.mail.ask is not None:

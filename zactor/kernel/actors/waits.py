@@ -29,6 +29,7 @@ from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns
 from zactor.kernel.actors.tasks import resume
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
 from zactor.kernel.formats.wire import ENDLESS_NS
+from zactor.kernel.timeline import SLEEP, STALL_NS, SYNC
 from zactor.message import Message, Opaque, Ref, detached, format_id, no_handler
 from zactor.tracing.current import outgoing
 from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
@@ -158,6 +159,8 @@ class Waits:
         """Return a `Wait` that ends after `span_ns`."""
         wait = self.wait(cell)
         self._add_timer(cell, wait.id, None)
+        if self._kernel.timeline is not None:
+            self._kernel.timeline.waiting(wait, SLEEP, min(span_ns, ENDLESS_NS))
         self.at(self._kernel.world.now_ns() + span_ns, wait.id)
         return wait
 
@@ -313,6 +316,8 @@ class Waits:
         """Fire the timers that are due. The next alarm is set after the turns, which may add an earlier timer."""
         heap = self.heap
         now_ns = self._kernel.now_ns
+        if now_ns - self.alarm_ns > STALL_NS and self.alarm_ns > 0 and self._kernel.timeline is not None:
+            self._kernel.timeline.stalled(self.alarm_ns)
         may_hold = self._kernel.hooks.holds_timer is not None
         while heap and heap[0][0] <= now_ns:
             due_ns, _, action = heapq.heappop(heap)
@@ -439,6 +444,8 @@ class Waits:
     def synced(self, cell: Cell) -> Wait:
         """Return a `Wait` that ends when all earlier writes of the actor are durable."""
         wait = self.wait(cell)
+        if self._kernel.timeline is not None:
+            self._kernel.timeline.waiting(wait, SYNC)
         self.commit(cell, 0, wait)
         return wait
 

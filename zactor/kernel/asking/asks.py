@@ -54,6 +54,7 @@ from zactor.kernel.actors.raised import quoting
 from zactor.kernel.asking.forwarding import post_answer, post_ask
 from zactor.kernel.asking.jobs import unheard
 from zactor.kernel.cell import FINISHING, BatchAsk, Cell, JobAsk, Mail, RemoteAsk, Wait, asking, sender_name
+from zactor.kernel.connections.link import OPEN
 from zactor.kernel.formats.layouts import answer_layout
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, SHIELDED, opaque_parts
 from zactor.kernel.versions import read_answer, twin_of
@@ -136,6 +137,8 @@ def ask(
             if letters == 1:  # the first letter of a frame
                 kernel.peers.touch(peer)
             if letters:
+                if peer.ours != OPEN and kernel.timeline is not None:
+                    kernel.timeline.unsent(wait, current.id, root)
                 return wait
 
     # The fast path within the process. A receiver that is not held waits for nobody, so this ask closes no cycle.

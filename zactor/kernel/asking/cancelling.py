@@ -48,6 +48,7 @@ from zactor.kernel.cell import (
     without_ask,
 )
 from zactor.kernel.formats.wire import ENDLESS_NS, JOB
+from zactor.kernel.timeline import FINISHED, HANDLER
 from zactor.message import format_id
 from zactor.world import Call, InThread
 
@@ -312,6 +313,8 @@ def _forget_later(kernel: Kernel, cell: Cell, ask_id: int) -> None:
         return
     if kernel.tap is not None:
         kernel.tap.input(cell, "cancel", ask_id)
+    if kernel.timeline is not None and cell.recorded:
+        kernel.timeline.note((HANDLER, FINISHED, ask_id))
     cell.handled += 1  # so that `on_turn_end` follows
     _acknowledge(kernel, cell, ask)
     try:

@@ -25,7 +25,7 @@ from zactor.kernel.asking.cancelling import TAKEN_BACK as TAKEN_BACK
 from zactor.kernel.asking.numbered import answered_here
 from zactor.kernel.cell import LARGE_ASK, MAILBOX_BYTES, Cell, Mail, RemoteAsk, Wait, WaitingSender, asking
 from zactor.kernel.connections.lane import Lane
-from zactor.kernel.connections.link import PeerLink, objection_to_large
+from zactor.kernel.connections.link import OPEN, PeerLink, objection_to_large
 from zactor.kernel.connections.slow_links import arrived_bytes
 from zactor.kernel.delivery.backlogs import CONTROL_FRAMES_MIN
 from zactor.kernel.formats.layouts import answer_layout, layout_of, signed
@@ -95,6 +95,8 @@ class Mailroom:
             if ring is not None:
                 kernel.dead_letter("cycle", mail, cell.name, AskCycle(ring))
                 return None
+            if kernel.timeline is not None:
+                kernel.timeline.shut[cell] = None
         if len(cell.mailbox) >= cell.capacity or cell.waiters:  # senders that wait for capacity come first
             return f"the mailbox of {cell.name} holds {cell.waiting_count()} messages already"
         if getattr(mail.message, "_may_change", False):  # a user may have sent an object that is no `Message`
@@ -185,6 +187,8 @@ class Mailroom:
         except Exception as problem:  # it is too large, or has a value that cannot be encoded
             self._note_unsent(mail, wait, problem)
             raise
+        if wait is not None and link.ours != OPEN and kernel.timeline is not None and kind[:1] != "$":
+            kernel.timeline.unsent(wait, mail.cause, mail.root)
         if lane.frames:  # a whole frame is ready: let the other side begin with it
             kernel.shipped += link.flush(kernel.peers.ship, kernel.now_ns, whole_frames=True)
         return None

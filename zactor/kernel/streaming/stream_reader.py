@@ -29,6 +29,7 @@ from zactor.kernel.streaming.stream_parts import (
     StreamPart,
     read_items,
 )
+from zactor.kernel.timeline import ITEMS
 from zactor.message import Opaque, format_id
 from zactor.units import format_duration
 
@@ -291,6 +292,8 @@ class ActorStream(StreamItems[A]):
 
     async def _next_batch(self) -> None:
         wait = self._batches.wanted()
+        if (timeline := wait.cell.kernel.timeline) is not None:
+            timeline.waiting(wait, ITEMS, self.id)
         try:
             rows = await wait
         except Failure as failure:

@@ -22,6 +22,7 @@ from zactor.actor import Actor
 from zactor.errors import Corrupt, DiskFull
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.scheduler import Kernel
+from zactor.kernel.timeline import SYNC, note_wait
 from zactor.message import encode
 from zactor.stateful.durable.entries import STRIKES, Changes
 from zactor.stateful.durable.journals import Batch, Journals
@@ -97,7 +98,9 @@ class DurableStore(Actor):
             kernel.settle(wait, None, None)  # `write_now` has synced already
             return wait
         self._batch.append((cell.name, changes))
-        return self._wait(cell, self._syncing)
+        wait = self._wait(cell, self._syncing)
+        note_wait(wait, SYNC)
+        return wait
 
     def note(self, cell: Cell, changes: Changes) -> None:
         """Store a record for which nobody waits. It is merged into the last record if that is of the same actor."""
