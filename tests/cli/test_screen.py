@@ -6,7 +6,6 @@ import pytest
 
 from nodes.balancer.workers import latency_text
 from zactor.cli import terminal
-from zactor.cli.commands.trace import _stacked
 from zactor.cli.common import table, with_units
 from zactor.launchers.changes import _difference
 
@@ -24,16 +23,6 @@ def test_a_narrow_table_has_every_word(columns: int) -> None:
 
     assert max(map(len, lines)) <= columns
     assert set(" ".join(ROWS[0]).split()) <= set(" ".join(lines).split())
-
-
-def test_a_narrow_trace_keeps_its_tree() -> None:
-    row = ("  Deposit(cents=5)", "bank -> account/1", "+1.000 ms", "-", "-", "1.1.2", "FAILED: KeyError")
-
-    assert list(_stacked(row, 40)) == [
-        "  Deposit(cents=5)  1.1.2",
-        "  | FAILED: KeyError",
-        "  | bank -> account/1, at +1.000 ms",
-    ]
 
 
 def test_amounts_have_units() -> None:

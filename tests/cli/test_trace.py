@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from zactor.cli.commands.trace import _text
+from zactor.cli.waterfall import message_text
 from zactor.debug.formatting import Contents
 from zactor.debug.trace import Hop
 from zactor.kernel.formats.layouts import layout_of
@@ -26,4 +26,4 @@ def test_refs_and_paths_are_shown_like_other_fields() -> None:
     contents = Contents()
     contents.add(RecordingFacts(layouts={Join.wire: layout_of(Join)}))
 
-    assert _text(hop, contents) == 'Join(member="store/0", folder="new")'
+    assert message_text(hop, contents) == 'Join(member="store/0", folder="new")'

@@ -13,7 +13,7 @@ def test_ten_requests_are_shown_and_only_more_get_a_notice(count, said, monkeypa
     monkeypatch.setattr(trace, "_trace", lambda _traces, root, *_: shown.append(root))
     traces = SimpleNamespace(roots_in_trace=lambda _id: range(1, count + 1), root_of=lambda root: root)
 
-    trace._trace_by_id(traces, "0" * 32, as_json=False)
+    trace._trace_by_id(traces, "0" * 32, "folded")
 
     assert shown == list(range(1, 11))
     assert capsys.readouterr().err.partition(";")[0].removeprefix("zactor: ") == said

@@ -88,6 +88,15 @@ _MASKS: list[tuple[re.Pattern[str], str | Callable[[re.Match[str]], str]]] = [
     (re.compile(r"\boffset \d+"), "offset N"),
     (re.compile(r"\ba record of \d+ "), "a record of N "),
 ]
+_HEAD_OF_TRACE = re.compile(r"^MESSAGE +ID +NODE|^REQUEST +NODE|\"critical_path\"", re.MULTILINE)
+_MASKS_OF_TRACES = [  # where the time of a quick request went is chance; a planted sleep is not
+    (re.compile(r"^  (  which spent )?[0-9.]+ m?s (?!in a sleep).*\n( {6}\S.*\n)*", re.MULTILINE), ""),
+    (re.compile(r"\b[0-9.]+ m?s\b"), "N ms"),
+    (re.compile(r"\|.{6,40}\|"), "|BAR|"),
+    (re.compile(r"^critical path: .*(\nfolded: .*)?", re.MULTILINE), "critical path: SIGNS"),
+    (re.compile(r"^(\w+)\(.*?(?= +1023\.)", re.MULTILINE), r"\1(...)"),  # a client's id has any length
+    (re.compile(r'"start_ns":.*'), '"start_ns":...}'),
+]
 _ROW_OF_PS = re.compile(r"^\S+ +(ready|starting|restarting|stopped|stopping|gone|hung|busy|no answer) .*", re.MULTILINE)
 _COUNTS = re.compile(r"^(messages: ).*( sent, ).*( handled, ).*( waiting; dead letters: ).*", re.MULTILINE)
 _WIDE_COLUMNS = re.compile(r"(?<=\S) {2,}")
@@ -208,6 +217,9 @@ def lines_until(process: subprocess.Popen[bytes], enough: Callable[[list[str]], 
 
 def masked(text: str) -> str:
     """Without run ids, pids, times, durations, message ids and the counts of `ps`; columns stand two spaces apart."""
+    if _HEAD_OF_TRACE.search(text):
+        for pattern, name in _MASKS_OF_TRACES:
+            text = pattern.sub(name, text)
     for pattern, name in _MASKS:
         text = pattern.sub(name, text)
     text = _ROW_OF_PS.sub(lambda row: re.sub(r"(?<= )\d+", "N", row[0]), text)

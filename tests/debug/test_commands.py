@@ -138,7 +138,7 @@ def record(folder: Path, kind: str, how: str, *, is_inline: bool = False, **sett
 def traced(traces: Traces, capsys: pytest.CaptureFixture[str], *, as_json: bool = False) -> str:
     number = traces.last_of("Note")
     assert number is not None
-    trace._trace(traces, number, number, as_json)
+    trace._trace(traces, number, number, "json" if as_json else "all")
     return capsys.readouterr().out
 
 
@@ -281,4 +281,4 @@ def test_an_attempt_that_is_repeated_is_no_failure_until_its_sender_gives_up(
     join_attempts({1: message, 2: attempt})
     message.explain_error()
 
-    assert trace._ending(message) == ending
+    assert (f"FAILED: {message.failure}" if message.failure else message.remark) == ending

@@ -439,7 +439,7 @@ def test_no_tool_shows_the_bytes_of_an_envelope(open_shop, capsys):
     expected = ['Place(items=["tea"])', 'StepEnded(step="charge", result="paid 1"', 'Add(item="paid 1")', "(answer=99,"]
     run = RunFolder(shop.folder)
 
-    trace("checkouts:7", run=str(shop.folder))
+    trace("checkouts:7", run=str(shop.folder), is_whole=True)
     diagram = "\n".join(step.text for step in steps_of(run, range(len(run.messages))))
     for shown in (capsys.readouterr().out, diagram):
         assert [each for each in expected if each not in shown] == []

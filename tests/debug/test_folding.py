@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from zactor import Actor, Message, on
-from zactor.cli.commands.trace import _line_to
 from zactor.debug import trace
+from zactor.debug.request.reading import line_to
 from zactor.debug.trace import CAUSES_SHOWN, Hop, Traces, rows_of
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
@@ -46,7 +46,7 @@ def test_a_timer_that_arms_itself_is_one_row(tmp_path: Path, monkeypatch: pytest
     traces = Traces([tmp_path / "p.1.rec"])
     number = traces.last_of("Alarm") or 0
 
-    rows = rows_of(_line_to(traces.tree(traces.root_of(number) or 0, number), number), number)
+    rows = rows_of(line_to(traces.tree(traces.root_of(number) or 0, number), number), number)
 
     assert [(row.hop.wire, row.times) for row in rows] == [(Tick.wire, 2677), (Alarm.wire, 1)]
 

@@ -133,5 +133,5 @@ def steps(block: str) -> Iterator[tuple[str, list[str]]]:
 def plain(lines: list[str], place: Place) -> list[str]:
     """Lines without what differs from run to run, and words one space apart."""
     here = [line.replace(str(place.folder.resolve()), ELSEWHERE) for line in lines]
-    here = [line.replace("balancer -> greeter/1", "balancer -> greeter/0") for line in here]  # it picks either worker
+    here = [re.sub(r"(at |\d  )greeter/1", r"\1greeter/0", line) for line in here]  # the balancer picks either worker
     return [" ".join(line.split()) for line in masked("\n".join(here)).split("\n")]

@@ -95,5 +95,5 @@ def test_a_trace_has_true_times_though_a_fault_has_set_a_clock(
     assert row["sent_ns"] < row["handled_ns"] <= row["answered_ns"] < row["sent_ns"] + 50_000_000
     assert run(["trace", "Write", "-r", str(tmp_path / "run")]) == 0
     printed = capsys.readouterr()
-    assert re.match(r"[01]\.\d{6} s\n", printed.out)
+    assert re.search(r"TOOK  [01]\.\d{6} s\n", printed.out)
     assert "+-" not in printed.out

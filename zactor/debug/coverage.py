@@ -82,7 +82,7 @@ class RecordedTimes:
                 recording = read(path, head_only=True)
                 life = _Life(recording.head[HEAD_INCARNATION], recording.from_start, path)
                 self._lives.setdefault(recording.head[HEAD_PROCESS], []).append(life)
-        self._first_ns = functools.cache(first_turn_ns)
+        self.first_ns = functools.cache(first_turn_ns)
 
     def whole_since_ns(self, process: str) -> int:
         """Return the time since which the recordings of a process are complete, or 0 if they cover the whole run."""
@@ -93,9 +93,9 @@ class RecordedTimes:
             if oldest is not None and life.incarnation != oldest.incarnation - 1:
                 break
             if not life.from_start:
-                return self._first_ns(life.path)
+                return self.first_ns(life.path)
             oldest = life
-        return 0 if oldest is None or oldest.incarnation <= 1 else self._first_ns(oldest.path)
+        return 0 if oldest is None or oldest.incarnation <= 1 else self.first_ns(oldest.path)
 
     def last_incarnation(self, process: str) -> int:
         """Return the newest incarnation of a process that has a recording, or 0."""
@@ -105,7 +105,7 @@ class RecordedTimes:
         """Return when the recording of a process's last restart begins, or 0 if the process never restarted."""
         if self.last_incarnation(process) <= 1:
             return 0
-        return self._first_ns(max(self._lives[process]).path)
+        return self.first_ns(max(self._lives[process]).path)
 
 
 def counts_no_mailboxes(folder: Path, process: str) -> bool:

@@ -25,6 +25,7 @@ import msgspec
 from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.dead_letters import UNCLEAN
 from zactor.debug.formatting import Contents
+from zactor.debug.request.reading import running_at_end
 from zactor.debug.runlog import BOOKKEEPING, Event, events_with, own_events, stamp_of, time_ns
 from zactor.errors import UserError
 from zactor.message import encode, format_id, parse_id
@@ -60,6 +61,11 @@ _SAFE = re.compile(r"[^\w@.-]")
 class _PlacedNode(NamedTuple):
     process: str
     about: RecordedNode
+
+
+class _Running(NamedTuple):
+    lines: list[str]
+    row: MessageRow | None = None
 
 
 class Reports:
@@ -129,6 +135,13 @@ class Reports:
             title = "Message" if format_id(row.id) == message and not is_in_hook(crash) else "Last message before it"
             if batch_size(crash) > 1:
                 title = f"First of the {batch_size(crash)} messages in its batch"
+            if "traceback" not in crash:
+                running = self._running(scan)
+                yield from _section("Running", running.lines)
+                if running.row is not None:
+                    title = "Message"
+                    row = running.row
+                    actor = scan.names[row.target]
             message = format_id(row.id)
             yield from _section(title, [self._line(scan, row)])
             yield from _section("Its causes, the nearest first", list(islice(self._causes(scan, row), CAUSES_MAX)))
@@ -141,6 +154,23 @@ class Reports:
         yield from _section(
             "Replay", [f"{self._command} {shlex.join(words)}" if scan else "no recording has this crash"]
         )
+
+    def _running(self, scan: RecordingScan) -> _Running:
+        """Describe the handler in which a process has died. That need not be the handler of its last message."""
+        try:
+            running = running_at_end(scan.path, self._contents)
+        except (LookupError, UserError) as problem:
+            return _Running([f"unknown: {problem}"])
+        if running is None:
+            return _Running(["no handler: the process ended between two turns"])
+        lines = [f"{format_id(each.id)}  {each.node}  {each.text}  {each.place}".rstrip() for each in running.messages]
+        if not lines:
+            return _Running([f"{running.actor}, in a hook, or for an unknown message"])
+        if len(lines) > 1:
+            return _Running([f"one of these {len(lines)} messages of a turn:", *lines[:INPUTS_MAX]])
+        rows = scan.back_from(len(scan.came) // MESSAGE.size)
+        own = (row for row in rows if row.id == running.messages[0].id)
+        return _Running(lines, next((row for row in own if scan.names[row.target] == running.actor), None))
 
     def _address(self, crash: Event) -> str:
         """Return the address of the entity whose handler failed, or "" for any other crash."""
@@ -181,6 +211,8 @@ class Reports:
         for scan in self._scans(process):
             stamps = memoryview(scan.turns).cast("Q")[1 :: TURN.size // 8]  # the second number of each row
             if count := bisect.bisect(stamps, stamp):
+                if count == len(stamps):  # a long turn takes some messages after its own time
+                    return scan, 1 << 64
                 _sequence, _stamp, time_of_turn_ns = TURN.unpack_from(scan.turns, (count - 1) * TURN.size)
                 return scan, time_of_turn_ns
         return None, 0

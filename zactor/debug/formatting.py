@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import Any
@@ -19,6 +20,7 @@ from zactor.debug.commands import COMMAND_FORMS, NO_MACHINE, opened_answer
 from zactor.debug.envelopes import EnclosedMessage, NamedValue, ShownField, form_of
 from zactor.debug.plain import arms_of, decoded, decoded_layout, item_layout
 from zactor.debug.plain import stored_for_people as stored_for_people
+from zactor.errors import is_own_file
 from zactor.kernel.formats.layouts import MARK
 from zactor.message import BUILT_IN, Opaque
 from zactor.recording.handlers import Handling
@@ -30,6 +32,13 @@ from zactor.values.secret import BLANK, hidden, hidden_in_bytes
 
 LENGTH_MAX = 2_000
 """The most characters of a field that are shown and searched."""
+
+CARRIERS = tuple(wire for wire, form in COMMAND_FORMS.items() if form.has_answers)
+"""The messages in which a client gives commands and queries to a state machine."""
+
+_SHIPPED_FILE = re.compile(
+    r"/(zactor/(stateful|replication|kernel|classes)|nodes/(balancer|files|kv|ntp|paxos|ptp|raft))/"
+)
 
 Fields = dict[str, str]
 """The fields of a message as texts, by name, or by position if no recording has the names."""
@@ -44,6 +53,8 @@ class Contents:
         self._layouts: dict[str, bytes] = {}  # by wire name with a mark; without a mark, the last layout that was added
         self._answers: dict[str, bytes] = {}
         self._machines: dict[str, MachineShapes] = {}  # by node
+        self._shipped: dict[str, bool] = {}  # by node: whether its class is a part of zactor
+        self._commands: set[str] = set()
 
     def add(self, about: RecordingFacts) -> None:
         """Add the layouts and handlers from the head of a recording."""
@@ -51,7 +62,14 @@ class Contents:
             self._layouts[wire] = self._layouts[wire + mark] = text
         for nodes, shapes in about.machines:
             self._machines |= dict.fromkeys(nodes, shapes)
+            for shape in (shapes.commands, shapes.queries):
+                with contextlib.suppress(*_MISFITS):
+                    self._commands.update(_struct_names(decoded_layout(shape.layout)))
         for code in about.code:
+            is_shipped = code.is_shipped
+            if is_shipped is None:
+                is_shipped = bool(code.handlers) and all(_is_shipped(each.file) for each in code.handlers.values())
+            self._shipped |= dict.fromkeys(code.nodes, is_shipped)
             for node in code.nodes or [""]:
                 self.handlers.setdefault(node, {}).update(code.handlers)
             for wire, each in code.handlers.items():
@@ -62,6 +80,50 @@ class Contents:
         """Return the description of the handler that an actor has for a wire name, or None."""
         known = self.handlers.get(actor) or self.handlers.get("", {})
         return known.get(wire_of(kind)) or known.get(Opaque.wire)
+
+    def has_users_handler(self, actor: str, kind: str) -> bool:
+        """Return whether an actor gives a message to the user's own code."""
+        handler = self.handler(actor, kind)
+        return bool(handler and handler.file and not self._is_shipped(actor) and not _is_shipped(handler.file))
+
+    def place(self, actor: str, kind: str) -> str:
+        """Return the place of the user's handler for a message, as `shop.py:60`, or ""."""
+        handler = self.handler(actor, kind)
+        if handler is None or not self.has_users_handler(actor, kind):
+            return ""
+        return f"{handler.file.rpartition('/')[2]}:{handler.line}"
+
+    def forwards(self, actor: str, kind: str) -> bool:
+        """Return whether an actor takes a message undecoded, to pass it on."""
+        known = self.handlers.get(actor, {})
+        return Opaque.wire in known and wire_of(kind) not in known
+
+    def is_balancer(self, actor: str) -> bool:
+        """Return whether an actor is zactor's balancer."""
+        return self._shipped.get(actor, False) and Opaque.wire in self.handlers[actor]
+
+    def is_inner(self, sender: str, target: str, kind: str) -> bool:
+        """Return whether a message stays within zactor's own systems, and is no user's request that they pass on."""
+        is_passed = self.forwards(sender, kind) and sender != target
+        return self._is_shipped(sender) and self._is_shipped(target) and not is_passed
+
+    def _is_shipped(self, actor: str) -> bool:
+        while actor and actor not in self._shipped:  # a child counts with its node
+            actor = actor.rpartition("/")[0]
+        return self._shipped.get(actor, False)
+
+    def commands(self) -> set[str]:
+        """Return the class names in the commands and queries of the run's state machines."""
+        return self._commands
+
+    def may_show(self, kind: str, name: str) -> bool:
+        """Return whether a message has this name, or may carry a command of this name."""
+        return name in (wire_of(kind), short_name(kind)) or (name in self._commands and wire_of(kind) in CARRIERS)
+
+    def named_values(self, name: str, kind: str, body: bytes, ends: Sequence[str]) -> list[dict[str, Any]]:
+        """Return the fields of a message if it has this name, or else those of each such command in the message."""
+        values = self.values(kind, body, ends)
+        return [values] if name in (wire_of(kind), short_name(kind)) else list(_structs_named(name, values))
 
     def machine_of(self, ends: Sequence[str]) -> MachineShapes:
         """Return the types of the state machine of the first of these nodes that has one."""
@@ -141,6 +203,30 @@ class Contents:
             with contextlib.suppress(*_MISFITS):
                 return _text(opened_answer(value, self.machine_of(ends)), None)
         return _safe_text(value, decoded_layout(self._answers.get(wire_of(kind), b"")))
+
+
+def _is_shipped(file: str) -> bool:
+    """Return whether a recorded file is zactor's. Another installation may have written the recording."""
+    return is_own_file(file) or _SHIPPED_FILE.search(file) is not None
+
+
+def _struct_names(layout: Any) -> Iterator[str]:
+    for arm in arms_of(layout):
+        if arm[0] == "many":
+            yield from _struct_names(arm[-1])
+        elif arm[0] in ("array", "object"):
+            _sort, name, fields, *_ = arm
+            yield name
+            for _, inner, *_ in fields:
+                yield from _struct_names(inner)
+
+
+def _structs_named(name: str, value: Any) -> Iterator[dict[str, Any]]:
+    if isinstance(value, dict) and value.get("type") == name:
+        yield value
+    if isinstance(value, dict | list):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _structs_named(name, item)
 
 
 def error_in(value: Any) -> tuple[str, str] | None:

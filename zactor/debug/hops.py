@@ -42,6 +42,7 @@ from zactor.recording.file import (
     MAIL,
     MAIL_COUNT,
     MAIL_ROWS,
+    POSTED,
     RECEIVED,
     ROUTED,
     SENT,
@@ -109,6 +110,12 @@ class Hop(msgspec.Struct):
     """Says why the message's fate is unknown, or names a nearby failure that the message may not have caused."""
     error: str = ""
     """The wire name of the error that the answer has, if `failure` is the text of that error."""
+    tries: list[Hop] = []
+    """For a message to an entity: the router's attempts."""
+    is_under_way: bool = False
+    """Whether the message may still be handled, since its run goes on, or a simulation has simply ended."""
+    is_uncovered: bool = False
+    """Whether the target's recordings do not reach back to the message."""
 
     def explain_error(self) -> None:
         """Mark an error that is no failure: a routine one becomes a remark, and a `Refused` is a refusal."""
@@ -120,13 +127,18 @@ class Hop(msgspec.Struct):
 
     def encoded_body(self) -> bytes:
         """Return the body as msgpack bytes, for `Contents` to decode."""
-        if isinstance(self.body, LostValue):
-            return encoded(unkept(ValueError(self.body.because)))
-        return bytes(self.body) if isinstance(self.body, msgspec.Raw) else encoded(exactly(self.body))
+        return encoded_body(self.body)
 
     def to(self, target: str) -> Hop:
         """Return the hop of this published message to the subscriber `target`, or this hop if there is none."""
         return self.copies.get(target, self)
+
+
+def encoded_body(body: Any) -> bytes:
+    """Return a recorded message or answer as msgpack bytes, whether a frame had it or a row."""
+    if isinstance(body, LostValue):
+        return encoded(unkept(ValueError(body.because)))
+    return bytes(body) if isinstance(body, msgspec.Raw) else encoded(exactly(body))
 
 
 def with_copies(hops: dict[int, Hop]) -> list[Hop]:
@@ -157,15 +169,19 @@ def gather(
     process: str,
     wanted: Container[int] | None = None,
     clock: StampClock = wall_ns_of,
+    seen: list[int] | None = None,
 ) -> list[int]:
     """Add what one entry in the recording of `process` says about messages to `hops`.
 
     `root` and `wanted` restrict the messages, unless None. Return the ids of the messages that may still wait in a
-    mailbox after this entry.
+    mailbox after this entry. The ids of all its messages and answers are appended to `seen`.
     """
 
     def belongs(number: int, its_root: int) -> bool:
-        return (root is None or root in (its_root, number)) and (wanted is None or number in wanted)
+        fits = (root is None or root in (its_root, number)) and (wanted is None or number in wanted)
+        if fits and seen is not None:
+            seen.append(number)
+        return fits
 
     came = []
     if entry[KIND] in (RECEIVED, SENT):
@@ -194,6 +210,13 @@ def gather(
             hop = _take_row(hops, row, entry[ACTOR])
             hop.process = process
             hop.attempts = 0  # not None: this marks a message to an entity, and `_merge` sets the count
+    elif entry[KIND] == POSTED:
+        _, target, is_local, row = entry
+        if belongs(row[_ROW_ID], row[_ROW_ROOT]):
+            hop = _take_row(hops, row, target)
+            if is_local:
+                hop.came = True
+                hop.process = process
     else:
         for row in each_row(_rows_of(entry)):
             if row.__class__ is list and belongs(row[_ROW_ID], row[_ROW_ROOT]):
@@ -234,7 +257,7 @@ def _take_row(hops: dict[int, Hop], row: list[Any], target: str) -> Hop:
     if wire == Opaque.wire and body.__class__ is list:
         wire, body = body
     hop = hop_of(hops, number, cause, root, wire, sender or "", target)
-    if hop.body is None:  # otherwise a frame has given these facts
+    if hop.body is None or isinstance(hop.body, LostValue):  # otherwise a frame has given these facts
         hop.body = body
         hop.is_ask = bool(ask)
         if ask:
@@ -352,6 +375,7 @@ def _merge(hop: Hop, attempts: list[Hop], causes: Container[int]) -> None:
     # The entity has handled the last attempt with effects. Without effects, a good answer is the best sign.
     handled = (with_effects or answered or [last])[0]
     hop.attempts = len(attempts)
+    hop.tries = attempts
     hop.body = first.body
     hop.mark = first.mark
     hop.sent_ns = first.sent_ns

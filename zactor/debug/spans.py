@@ -23,7 +23,7 @@ _SORTS: dict[str, Sort] = {"down": "down"}
 _SORTS |= dict.fromkeys(("cut", "partition", "refuse", "sends", "hears"), "cut")
 _SORTS |= dict.fromkeys(("far", "narrow"), "slow")
 _SORTS |= dict.fromkeys(("slow", "slow_disk", "stall_disk", "busy", "slowed", "pause", "paused"), "slow")
-"""The sorts of faults, by their names in a simulation and by their first words in the log of a real run."""
+"""The sorts of faults, by their names, and by the first words of their texts."""
 
 
 class LogMark(msgspec.Struct, gc=False):
@@ -60,6 +60,13 @@ class Span(msgspec.Struct):
     at_ns: int
     until_ns: int | None = None
     others: list[str] = []
+
+
+def _fields_in_words(text: str) -> dict[str, Any]:
+    """Return the fields of a fault whose event has only a text, as a pause has, and each fault up to zactor 0.7."""
+    words = text.replace(",", "").split() or [""]
+    is_all = text.endswith("all others")
+    return {"do": words[0], "others": [] if is_all else words[3:], "all_but": is_all}
 
 
 class Spans:
@@ -119,13 +126,14 @@ class Spans:
             self._begin("down", Span(node, "down", state, line.at_ns, back_ns))
 
     def _fault(self, line: LogMark, text: str) -> None:
-        words = text.replace(",", "").split() or [""]
-        others = self._of(self._nodes if text.endswith("all others") else words[3:])
+        about = line.fields if "do" in line.fields else _fields_in_words(text)
+        listed = [str(each) for each in about["others"]] if isinstance(about.get("others"), list) else []
+        others = self._of([each for each in self._nodes if each not in listed] if about.get("all_but") else listed)
         for node in self._of([line.node]):
             self._end(node, text, line.at_ns)
             if line.event == "fault_begun":
                 far = [each for each in others if each not in self._of([line.node])]
-                self._begin(text, Span(node, _SORTS.get(words[0], "fault"), text, line.at_ns, None, far))
+                self._begin(text, Span(node, _SORTS.get(str(about["do"]), "fault"), text, line.at_ns, None, far))
 
     def _of(self, processes: Iterable[str]) -> list[str]:
         return [node for process in processes for node in self._nodes.get(process, ())]

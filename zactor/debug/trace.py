@@ -29,7 +29,7 @@ import msgspec
 
 from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.coverage import RecordedTimes
-from zactor.debug.formatting import Contents, error_in, short_name
+from zactor.debug.formatting import CARRIERS, Contents, error_in, short_name
 from zactor.debug.hops import (
     Hop,
     StampClock,
@@ -75,6 +75,7 @@ from zactor.recording.file import (
     NothingRecorded,
     read,
 )
+from zactor.recording.firstfailure import is_first
 from zactor.recording.scan import TURN as TURN_ROW
 from zactor.recording.scan import RecordingFacts, RecordingScan
 from zactor.values.event_names import own_name
@@ -104,7 +105,11 @@ class Traces:
         self.trial = trial
         self._in_flight = {} if trial is None else {name: set(ids) for name, ids in trial.in_flight.items()}
         self.times = RecordedTimes(recordings)
-        self._is_running = is_running
+        self.is_running = is_running
+        self.hosts: dict[str, str] = {}
+        """The host of each process that does not run on the launcher's computer."""
+        self.places: dict[int, list[tuple[Path, tuple[int, int]]]] = {}
+        """The records that have each message of the last tree."""
         self.problems: list[str] = []
         self.left_out = 0
         """How many messages of the last traced root were left out of the tree."""
@@ -124,6 +129,16 @@ class Traces:
         """Open the recordings one at a time, since together they may exceed the memory."""
         for path, _ in self._heads:
             yield EntrySearch(path)
+
+    def recordings_of(self, process: str | None = None) -> list[Path]:
+        """Return the readable recordings of a process, or of all. The newest incarnation comes first."""
+        heads = sorted(self._heads, key=lambda each: (-each[1][HEAD_INCARNATION], is_first(each[0])))
+        return [path for path, head in heads if process in (None, head[HEAD_PROCESS])]
+
+    def is_continued(self, file: EntrySearch) -> bool:
+        """Return whether a recording was put aside for its first failure, while its process went on in another."""
+        life = slice(HEAD_PROCESS, HEAD_INCARNATION + 1)
+        return is_first(file.path) and sum(head[life] == file.head[life] for _, head in self._heads) > 1
 
     def instances(self) -> Iterator[dict[str, Any]]:
         """Yield the description of each node instance in the heads of the recordings."""
@@ -169,10 +184,11 @@ class Traces:
     def last_of(self, name: str, conditions: Sequence[WhereCondition] = ()) -> int | None:
         """Return the id of the last message of a type that fits `conditions`, or None.
 
-        `name` is a wire name or a class name. Raises `UserError` if a condition names a field that the type lacks.
+        `name` is a wire name, a class name, or a command of a state machine.
+        Raises `UserError` if a condition names a field that the type lacks.
         """
         paths = self.contents.paths(name) if conditions else set()
-        if paths:  # a field within a dict is not in the layout
+        if paths and name not in self.contents.commands():  # a field within a dict is not in the layout
             check_fields([each for each in conditions if "." not in each.field], paths, f"{name} has no")
         hops = list(self._last_hops(name, conditions, paths))
         # Of hops with the same time, the last one counts.
@@ -272,11 +288,15 @@ class Traces:
         Take only the `wanted` ids. Without `wanted`, stop as soon as there are more than `MESSAGES_MAX` hops.
         """
         hops: dict[int, Hop] = {}  # shared by all files, so that both processes of a message fill the same hop
+        self.places = {}
         for (path, _), file in zip(self._heads, self._files(), strict=True):
             clock = wall_ns_of if self.trial is None else _true_clock(path, self.trial)
             places: list[tuple[int, int]] = []  # the records in which messages of the root enter a mailbox
             for place, entry in file.find(encode(root)):
-                came = gather(hops, entry, root, file.head[HEAD_PROCESS], wanted, clock)
+                seen: list[int] = []
+                came = gather(hops, entry, root, file.head[HEAD_PROCESS], wanted, clock, seen)
+                for number in seen:
+                    self.places.setdefault(number, []).append((path, place))
                 if came and (not places or places[-1] != place):
                     places.append(place)
                 if wanted is None and len(hops) > MESSAGES_MAX:
@@ -286,7 +306,7 @@ class Traces:
             for hop in waiting:
                 if not has_ended:
                     hop.remark = "it waited long in a mailbox, and was not followed further"
-                elif self._is_running and is_newest:
+                elif self.is_running and is_newest:
                     hop.remark = "not handled so far: it has reached the mailbox"
                 elif is_newest and file.head[HEAD_PROCESS] in self._in_flight:
                     hop.remark = "in the mailbox when the run ended"
@@ -366,12 +386,18 @@ class Traces:
         """Mark a message that its target's recordings lack. It counts as lost only if they cover the time of
         sending.
         """
-        if (hop.sent_ns or 0) < self.times.whole_since_ns(process):
+        if hop.sent_ns is None and hop.is_ask:
+            hop.remark = f"not sent: the connection to {process} is not open"
+            hop.is_under_way = self.is_running or self.trial is not None
+        elif (hop.sent_ns or 0) < self.times.whole_since_ns(process):
             hop.remark = f"not known: {process} has no recording of that time any more"
-        elif self._is_running and self.times.restarted_ns(process) <= (hop.sent_ns or 0):
+            hop.is_uncovered = True
+        elif self.is_running and self.times.restarted_ns(process) <= (hop.sent_ns or 0):
             hop.remark = "not seen to arrive so far"
+            hop.is_under_way = True
         elif hop.id in self._in_flight.get(process, ()):
             hop.remark = "in flight when the run ended"
+            hop.is_under_way = True
         else:
             hop.lost = "it was not seen to arrive"
 
@@ -383,19 +409,22 @@ class Traces:
         is_deep = any(each.field not in paths for each in conditions)
 
         def fits(hop: Hop) -> bool:
-            if not conditions:
+            if not conditions and name in (hop.wire, short_name(hop.wire)):
                 return True
-            values = self.contents.values(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
+            if not self.contents.may_show(hop.wire, name):
+                return False
+            shown = self.contents.named_values(name, hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
             if is_deep:
-                paths.update(paths_in(values))
-            return all(each.holds(values) for each in conditions)
+                paths.update(paths_in(shown))
+            return any(all(each.holds(values) for each in conditions) for values in shown)
 
-        for file in self._files():
-            for entries in file.find_back(short_name(name).encode()):
+        needles = [short_name(name), *(CARRIERS if name in self.contents.commands() else ())]
+        for file, needle in ((file, needle) for file in self._files() for needle in needles):
+            for entries in file.find_back(needle.encode()):
                 hops = hops_in((entry for _, entry in entries), None, file.head[HEAD_PROCESS])
                 for hop in hops:
                     unwrap_hop(hop)
-                found = [hop for hop in hops if name in (hop.wire, short_name(hop.wire)) and fits(hop)]
+                found = [hop for hop in hops if fits(hop)]
                 yield from found
                 if found:
                     break
@@ -485,7 +514,7 @@ def _attach(hops: dict[int, Hop], root: int, asked: int) -> None:
         hop.effects.sort(key=lambda each: (each.id, each.target))
 
 
-# --- the rows that `zactor trace` prints: the tree, with each chain of a repeating timer folded into one row
+# --- the tree as rows, with each chain of a repeating timer folded into one row
 CHAIN_MIN = 4
 """The shortest chain of ticks that is folded."""
 

@@ -79,6 +79,8 @@ class WhereCondition:
         if isinstance(value, datetime.date | datetime.time):
             with contextlib.suppress(ValueError):
                 return bool(value == kind.fromisoformat(self._text))
+        if kind is bytes and repr(value) in self._texts:  # as a trace shows it
+            return True
         return (value.decode(errors="replace") if kind is bytes else str(value)) in self._texts
 
 

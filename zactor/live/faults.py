@@ -88,7 +88,8 @@ class ProcessFaults:
                 self._world.log("warning", "", "fault_ended", {"fault": str(fault), "because": because})
         for fault in faults:
             if fault not in self._on:
-                self._world.log("warning", "", "fault_begun", {"fault": str(fault), "because": because})
+                about = {"do": fault.do, "others": list(fault.others), "all_but": fault.all_but}
+                self._world.log("warning", "", "fault_begun", {"fault": str(fault), "because": because} | about)
         self._on = faults
         self._install()
         peers = self._world.kernel.peers

@@ -6,12 +6,14 @@ import html
 import re
 import unicodedata
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 import numpy as np
 
 from zactor.debug.messages import REFUSED
+from zactor.debug.request.model import BAD_FATES, Waterfall
+from zactor.debug.request.sentences import note_of
 from zactor.debug.run import PROGRAMS, RunFolder
 from zactor.debug.trace import CAUSES_MAX
 from zactor.message import format_id
@@ -23,6 +25,10 @@ MESSAGES_MAX = 200
 """The most messages in a diagram. Nobody reads more, and Mermaid refuses long texts."""
 
 LABEL_LENGTH_MAX = 64
+LABEL_LENGTH_MIN = 24
+
+GAP_MIN = 2
+"""The least distance of two lifelines in a text, which leaves room for the tip of an arrow."""
 
 
 class DiagramStep(NamedTuple):
@@ -62,9 +68,7 @@ def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
     steps = []
 
     def add(at_ns: int, sort: str, ends: list[str], text: str, number: str = "", *, is_bad: bool = False) -> None:
-        sender, target = (PROGRAMS if run.track(name) == PROGRAMS else _line(name) for name in ends)
-        text = _line(shortened(text, LABEL_LENGTH_MAX))
-        steps.append(DiagramStep(at_ns, run.clock(at_ns), sort, sender, target, text, number, is_bad))
+        steps.append(_step(run, at_ns, sort, ends, text)._replace(id=number, is_bad=is_bad))
 
     for row in sorted(rows):
         ends = [messages.names[column[row]] for column in (messages.sender, messages.target)]
@@ -78,20 +82,80 @@ def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
             add(messages.handled.item(row) or sent_ns, "note", ends[1:] * 2, ending, is_bad=True)
         if (answer := messages.answer(row)) is not None:
             add(messages.answered.item(row), "answer", ends[::-1], answer, is_bad=bool(flags & REFUSED))
+    return _with_spans(run, steps)
+
+
+def steps_of_request(run: RunFolder, waterfall: Waterfall) -> list[DiagramStep]:
+    """Return the steps for the rows of a trace, with the fates that the trace has."""
+    steps = []
+    endings: list[tuple[int, DiagramStep]] = []  # by depth: at the same time, an answer follows those of its effects
+    at_ns = run.first_ns
+    for row in waterfall.rows:
+        message = row.message
+        hop = message.hop
+        while endings and endings[-1][0] >= row.depth:
+            steps.append(endings.pop()[1])
+        if not hop.wire:
+            continue
+        at_ns = message.start_ns or at_ns
+        end_ns = message.end_ns or at_ns
+        ends = [hop.sender, hop.target]
+        text = run.messages.contents.text(hop.wire + hop.mark, hop.encoded_body(), ends[::-1])
+        text = f"timer {text}" if hop.is_timer else text
+        text = f"{row.times:,} x {text}" if row.times > 1 else text
+        sort = "lost" if message.fate == "lost" else "message"
+        steps.append(_step(run, at_ns, sort, ends, text)._replace(id=format_id(hop.id)))
+        if message.answer is not None or (message.error and message.fate in ("answered", "refused")):
+            endings.append((row.depth, _step(run, end_ns, "answer", ends[::-1], message.answer or note_of(message))))
+        elif note := note_of(message):
+            step = _step(run, end_ns, "note", ends[1:] * 2, note)
+            endings.append((row.depth, step._replace(is_bad=message.fate in BAD_FATES)))
+    return _with_spans(run, steps + [step for _, step in reversed(endings)])
+
+
+def _step(run: RunFolder, at_ns: int, sort: str, ends: list[str], text: str) -> DiagramStep:
+    sender, target = (PROGRAMS if run.track(name) == PROGRAMS else _line(name) for name in ends)
+    return DiagramStep(at_ns, run.clock(at_ns), sort, sender, target, _line(shortened(text, LABEL_LENGTH_MAX)))
+
+
+def _with_spans(run: RunFolder, steps: list[DiagramStep]) -> list[DiagramStep]:
     actors = _actors(steps)
     times = sorted(step.at_ns for step in steps)
     for span in run.spans:
         if span.node in actors and times[0] <= span.at_ns <= times[-1]:
-            add(span.at_ns, "note", [span.node] * 2, span.text, is_bad=span.sort not in ("lead", "role"))
+            note = _step(run, span.at_ns, "note", [span.node] * 2, span.text)
+            steps.append(note._replace(is_bad=span.sort not in ("lead", "role")))
     return sorted(steps, key=lambda step: step.at_ns)
 
 
-def as_text(steps: list[DiagramStep]) -> Iterator[str]:
-    """Yield a diagram as plain text: a line with the actors, then a line with time, arrow and label for each step."""
+def _heads(actors: dict[str, int], gap: int) -> list[str]:
+    """Return the names above their lifelines. A name that would touch its neighbour goes to a further line."""
+    lines: list[str] = []
+    for name, index in actors.items():
+        free = next((place for place, line in enumerate(lines) if len(line) < gap * index), len(lines))
+        if free == len(lines):
+            lines.append("")
+        lines[free] = lines[free].ljust(gap * index) + name
+    return lines
+
+
+def as_text(steps: list[DiagramStep], columns: int | None = None) -> Iterator[str]:
+    """Yield a diagram as plain text: the actors, then a line with time, arrow and label for each step.
+
+    To fit into `columns`, the lifelines move closer and the labels are cut. Too many lifelines give way to names.
+    """
     actors = _actors(steps)
     gap = max(6, *(len(name) + 2 for name in actors))
     margin = max(len(step.clock) for step in steps)
-    yield " " * (margin + 2) + "".join(name.ljust(gap) for name in actors).rstrip()
+    if columns is not None:
+        room = columns - margin - 5
+        labels = min(max(len(step.text) + len(step.id) + 2 for step in steps), room * 3 // 5)
+        gap = min(gap, max(GAP_MIN, (room - labels) // max(1, len(actors) - 1)))
+        if room - gap * (len(actors) - 1) < LABEL_LENGTH_MIN:
+            for step in steps:
+                yield _labelled(f"{step.clock:>{margin}}  {step.sender} -> {step.target}", step, columns)
+            return
+    yield from ((" " * (margin + 2) + line)[:columns] for line in _heads(actors, gap))
     for step in steps:
         line = list((" " * (gap - 1)).join("|" * len(actors)))
         start = gap * actors[step.sender]
@@ -105,7 +169,18 @@ def as_text(steps: list[DiagramStep]) -> Iterator[str]:
             line[low + 1 : high] = ("." if step.sort == "answer" else "-") * (high - low - 1)
             at, tip = (end + 1, "<") if end < start else (end - 1, ">")
             line[at] = "x" if step.sort == "lost" else tip
-        yield f"{step.clock:>{margin}}  {''.join(line)}  {step.text}  {step.id}".rstrip()
+        yield _labelled(f"{step.clock:>{margin}}  {''.join(line)}", step, columns)
+
+
+def _labelled(drawing: str, step: DiagramStep, columns: int | None) -> str:
+    """Return a step's line. Its id is left out where the name of the message would not fit beside it."""
+    start = f"{drawing}  {step.text}"
+    end = step.id and f"  {step.id}"
+    if columns is None:
+        return (start + end).rstrip()
+    if len(drawing) + len(step.text.partition("(")[0]) + len(end) + 6 > columns:
+        end = ""
+    return (shortened(start, columns - len(end)) + end).rstrip()
 
 
 def as_mermaid(steps: list[DiagramStep]) -> Iterator[str]:
@@ -182,4 +257,8 @@ def _width(text: str) -> int:
     return round(7.3 * sum(2 if unicodedata.east_asian_width(each) in "WF" else 1 for each in text))
 
 
-FORMATS = {"text": as_text, "mermaid": as_mermaid, "svg": as_svg}
+FORMATS: dict[str, Callable[[list[DiagramStep]], Iterator[str]]] = {
+    "text": as_text,
+    "mermaid": as_mermaid,
+    "svg": as_svg,
+}

@@ -8,6 +8,8 @@ from typing import Annotated
 
 import typer
 
+from zactor.cli import terminal
+from zactor.cli.commands.trace import traces_of
 from zactor.cli.common import (
     DirOption,
     NodeOption,
@@ -20,9 +22,16 @@ from zactor.cli.common import (
     say,
 )
 from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
+from zactor.cli.waterfall import screen_columns
+from zactor.debug.request.folding import folded
+from zactor.debug.request.reading import read_request
+from zactor.debug.request.sentences import folds_text
 from zactor.errors import UserError
 
 app = typer.Typer()
+
+ROWS_MAX = 17
+"""The most messages in a folded diagram. With their answers, they fill a screen of 40 lines."""
 
 SUFFIXES = {".svg": "svg", ".mmd": "mermaid"}
 
@@ -50,15 +59,33 @@ def diagram(
     topology: TopologyOption = None,
     run: RunOption = "latest",
     folder: DirOption = None,
+    is_whole: Annotated[bool, typer.Option("--all", help="Neither fold nor narrow a diagram in text.")] = False,
 ) -> None:
-    """Draw a sequence diagram of a message with its causes and effects, or of a time span."""
+    """Draw a sequence diagram of a message with its causes and effects, or of a time span.
+
+    As text on standard output, the diagram fits the terminal, and a request is folded as in `trace`. With --since,
+    --until or -n, nothing is folded. Files and the other formats are always whole.
+    """
     need_numpy()
-    from zactor.view.diagram import FORMATS, MESSAGES_MAX, related, steps_of
+    from zactor.view.diagram import FORMATS, MESSAGES_MAX, as_text, related, steps_of, steps_of_request
 
     form = form or SUFFIXES.get(output.suffix if output else "", "text")
     if form not in FORMATS:
         raise UserError(f"--format takes {', '.join(FORMATS)}, not {form!r}")
-    whole = read_run(place_of(run, topology, folder)[1])
+    home, where = place_of(run, topology, folder)
+    whole = read_run(where)
+    is_fitted = form == "text" and not is_whole and (output is None or str(output) == "-")
+    columns = screen_columns()
+    if is_fitted and message and not (since or until or node):
+        number = whole.messages.id.item(whole.rows_of(message)[0])
+        traces = traces_of(home, where)
+        if (root := traces.root_of(number)) is not None:
+            waterfall = folded(read_request(traces, root, number), ROWS_MAX)
+            lines = list(as_text(steps_of_request(whole, waterfall), columns))
+            if waterfall.folds:
+                lines += terminal.wrapped(f"folded: {folds_text(waterfall.folds)}; --all shows them", columns, "  ")
+            write_pieces((f"{line}\n".encode() for line in lines), output)
+            return
     messages = whole.messages
     first_ns, last_ns = times_of(whole, since, until)
     within = range(messages.sent.searchsorted(first_ns), messages.sent.searchsorted(last_ns, "right"))
@@ -83,4 +110,6 @@ def diagram(
         )
     if len(rows) > MESSAGES_MAX:
         say(f"only the {which} {MESSAGES_MAX} messages are drawn; choose with --since, --until or -n")
-    write_pieces((f"{line}\n".encode() for line in FORMATS[form](steps_of(whole, rows[:MESSAGES_MAX]))), output)
+    steps = steps_of(whole, rows[:MESSAGES_MAX])
+    drawn = as_text(steps, columns) if is_fitted else FORMATS[form](steps)
+    write_pieces((f"{line}\n".encode() for line in drawn), output)

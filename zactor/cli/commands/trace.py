@@ -1,14 +1,14 @@
-"""`trace`: shows the causes and the effects of a message, across all processes."""
+"""`trace`: shows what happened to a request in all processes, and where its time went."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from typing import Annotated, Any
+from pathlib import Path
+from typing import Annotated, Any, Literal, TypeAlias
 
+import msgspec
 import typer
 
-from zactor.cli import terminal
 from zactor.cli.commands.logs import WhereOption
 from zactor.cli.commands.runs import home_and_run, nodes_of, recordings_of, running_home
 from zactor.cli.common import (
@@ -20,31 +20,34 @@ from zactor.cli.common import (
     print_json,
     print_table,
     say,
-    table,
 )
 from zactor.cli.gaps import RAW_OUTPUT, moment, say_starts
 from zactor.cli.selection import note_of
-from zactor.debug.blame import ROUTINE_ERRORS
+from zactor.cli.waterfall import BODY_LENGTH_MAX as BODY_LENGTH_MAX
+from zactor.cli.waterfall import COLUMNS as COLUMNS
+from zactor.cli.waterfall import SHOWN_MAX as SHOWN_MAX
+from zactor.cli.waterfall import (
+    WaterfallText,
+    screen_columns,
+)
 from zactor.debug.coverage import log_starts
-from zactor.debug.envelopes import form_of
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop
-from zactor.debug.trace import MESSAGES_MAX, Traces, rows_of
+from zactor.debug.request.folding import folded, unfolded
+from zactor.debug.request.listing import failed_ones, kinds_of, requests_in
+from zactor.debug.request.model import PathPart, TracedMessage
+from zactor.debug.request.reading import read_request
+from zactor.debug.request.sentences import span_text
+from zactor.debug.trace import MESSAGES_MAX, Traces
 from zactor.debug.where import WhereCondition
 from zactor.errors import UserError
+from zactor.home.folders import Home
 from zactor.message import format_id, parse_id
-from zactor.recording.values import LostValue
 from zactor.tracing.w3c import trace_id_in
-from zactor.values.phrases import cut_after
 from zactor.values.terminal_guard import unguarded
-from zactor.values.text import did_you_mean, harmless, word
+from zactor.values.text import did_you_mean, word
 
 app = typer.Typer()
-
-SHOWN_MAX = 1_000
-"""The most rows in the table. `--json` has all messages."""
-
-BODY_LENGTH_MAX = 60
 
 REQUESTS_MAX = 10
 """The most requests shown for an entity."""
@@ -52,38 +55,56 @@ REQUESTS_MAX = 10
 EARLY_NS_MAX = 1_000_000
 """A message that seems to be handled so long before it was sent shows a wrong clock. Stamps are rounded to 65 µs."""
 
-COLUMNS = ("MESSAGE", "PATH", "AT", "WAITED", "ANSWERED", "ID", "")
+_Form: TypeAlias = Literal["json", "all", "folded"]
 
 
 @app.command()
 def trace(
     message: Annotated[
-        str,
+        str | None,
         typer.Argument(
             metavar="MESSAGE",
             help="A message id such as 4.1.17, a class name for the last message of that class, an entity, or a "
-            "trace id.",
+            "trace id. Without it, the kinds of requests are listed.",
         ),
-    ],
+    ] = None,
     topology: TopologyOption = None,
     run: RunOption = "latest",
     as_json: JsonOption = False,
     folder: DirOption = None,
     fields: WhereOption = None,
+    slowest: Annotated[bool, typer.Option("--slowest", help="Show the slowest such request, not the last.")] = False,
+    failed: Annotated[bool, typer.Option("--failed", help="Show the last such request that failed.")] = False,
+    is_whole: Annotated[bool, typer.Option("--all", help="Show the folded messages too, and all senders.")] = False,
 ) -> None:
-    """Show the causes and the effects of a message, as a tree with times.
+    """Show what happened to a request, and where its time went.
 
-    Long chains are shortened, except with --json. A timer that sets itself again is shown as one row, with the effects
-    of its last tick. A tick that led to a loss or a failure ends that row. For other long chains, you see the first
-    cause and the last 20.
+    The first lines give the outcome, and the largest parts of the critical path. Each row below is a message, with its
+    answer and a bar. An ask lasts until its answer. A tell lasts until its last effect has ended, not counting timers.
 
-    A message that was sent several times has only one row. Log events carry the id of the attempt that was handled,
+    The output fits the terminal, or COLUMNS, or 100 columns. It folds the inner messages of zactor's systems, the ticks
+    of a timer that sets itself again, eight or more alike branches, and alike failures. --all shows up to 1,000 rows,
+    with the first cause and the last 20. --json is never folded.
+
+    A class name may also be that of a command to Raft or Paxos, such as Put. If no such request has failed, --failed
+    takes one in which a handler failed before another attempt succeeded, or else one that was refused.
+
+    A message to an entity has one row for all attempts. Log events carry the id of the attempt that was handled,
     which may differ from the id in the row. This command and `replay --stop-at` accept both ids.
 
     The timer of an entity is shown within the request that set it. It appears either below the request's first message,
     or below the last of the request's messages that this entity had handled.
     """
     conditions = [WhereCondition(each) for each in fields or ()]
+    message = message or ""
+    if conditions and not message:
+        raise UserError("--where needs a message type, as in: trace Order --where number=17")
+    if (slowest or failed) and (":" in message or message[:1].isdigit() or trace_id_in(message)):
+        flag = "--slowest" if slowest else "--failed"
+        raise UserError(f"{flag} chooses among the messages of a type, but {word(message)} is no type; leave one out")
+    form: _Form = "all" if is_whole else "folded"
+    if as_json:
+        form = "json"
     if conditions and ":" in message:
         raise UserError(
             f"--where works only with a message type, but {word(message)} is an entity; leave out --where, or name a "
@@ -93,21 +114,25 @@ def trace(
     if conditions and (trace_id or message[:1].isdigit()):
         raise UserError(f"--where works only with a message type, but {message} is an id; leave one of them out")
     home, where = home_and_run(topology, folder, run)
-    note = note_of(where)
-    is_running = running_home(home, where) is not None
-    traces = Traces(recordings_of(where), is_running=is_running, trial=None if note.seed is None else note)
+    traces = traces_of(home, where)
     for problem in traces.problems:
         say(problem)
     silent = sorted(nodes_of(where).keys() - {instance["name"] for instance in traces.instances()})
     if silent:
         say(f"there is no recording of {', '.join(silent)}: messages to them are shown, but not their effects")
     if trace_id:
-        _trace_by_id(traces, trace_id, as_json)
+        _trace_by_id(traces, trace_id, form)
         return
     if ":" in message:
-        _trace_entity(traces, message, as_json)
+        _trace_entity(traces, message, form)
         return
-    number = _number(traces, message, conditions)
+    if slowest or failed:
+        number = _chosen(traces, message, conditions, slowest=slowest, failed=failed)
+    elif message:
+        number = _number(traces, message, conditions)
+    else:
+        _list_kinds(traces, form)
+        return
     root = traces.root_of(number)
     if root is None:
         raise UserError(
@@ -115,10 +140,52 @@ def trace(
             "recorded, or newer messages have overwritten it. To keep every message, set `record: full` in the "
             "topology file"
         )
-    _trace(traces, root, number, as_json)
+    _trace(traces, root, number, form)
 
 
-def _trace_entity(traces: Traces, address: str, as_json: bool) -> None:
+def traces_of(home: Home | None, where: Path) -> Traces:
+    """Return the reader for the run in the folder `where`. Raises `UserError` if the run has no recordings."""
+    note = note_of(where)
+    is_running = running_home(home, where) is not None
+    traces = Traces(recordings_of(where), is_running=is_running, trial=None if note.seed is None else note)
+    traces.hosts = {process.name: process.host for process in note.processes}
+    return traces
+
+
+def _list_kinds(traces: Traces, form: _Form) -> None:
+    kinds = kinds_of(requests_in(traces))
+    if form == "json":
+        for kind in kinds:
+            slowest = {"slowest": format_id(kind.slowest.id), "slowest_ns": kind.slowest.span_ns}
+            print_json(msgspec.structs.asdict(kind) | slowest)
+        return
+    if not kinds:
+        say("the recordings of this run have no request from outside; to see another message, name its type")
+        return
+    rows = []
+    for kind in kinds:
+        spans = map(span_text, (kind.median_ns, kind.p99_ns, kind.slowest.span_ns))
+        counts = (f"{count:,}" for count in (kind.count, kind.failed, kind.unanswered))
+        rows.append((kind.name, kind.node, *counts, *spans, format_id(kind.slowest.id)))
+    print_table(("REQUEST", "NODE", "COUNT", "FAILED", "OPEN", "MEDIAN", "P99", "SLOWEST", "ID"), rows)
+
+
+def _chosen(traces: Traces, name: str, conditions: list[WhereCondition], *, slowest: bool, failed: bool) -> int:
+    """Return the id of the slowest request, or of the last one that failed."""
+    requests = requests_in(traces, name, conditions)
+    if not requests:
+        if name:
+            _number(traces, name, conditions)  # raises the best error for a wrong name or field
+        raise UserError(f"no {name or 'request from outside'} has reached a recorded node in this run")
+    chosen = failed_ones(requests) if failed else requests
+    if not chosen:
+        raise UserError(
+            f"no {name or 'request'} has failed, of {len(requests):,} in the recordings; leave out --failed"
+        )
+    return (max(chosen, key=lambda request: request.span_ns) if slowest else chosen[-1]).id
+
+
+def _trace_entity(traces: Traces, address: str, form: _Form) -> None:
     """Show the last requests to an entity. A workflow's run has a request for its start, and for each signal."""
     requests = traces.requests_of(address)
     if not requests:
@@ -131,11 +198,10 @@ def _trace_entity(traces: Traces, address: str, as_json: bool) -> None:
         _, first = requests[0]
         first_id = format_id(first)
         say(f"these are the last {REQUESTS_MAX} of {len(requests):,} requests; see the first with: trace {first_id}")
-    for root, number in requests[-REQUESTS_MAX:]:
-        _trace(traces, root, number, as_json)
+    _trace_each(traces, requests[-REQUESTS_MAX:], form)
 
 
-def _trace_by_id(traces: Traces, trace_id: str, as_json: bool) -> None:
+def _trace_by_id(traces: Traces, trace_id: str, form: _Form) -> None:
     """Show the requests that belong to a W3C trace. A program may make many within one span."""
     roots = [root for root in traces.roots_in_trace(trace_id) if traces.root_of(root) is not None]
     if not roots:
@@ -147,27 +213,38 @@ def _trace_by_id(traces: Traces, trace_id: str, as_json: bool) -> None:
     if len(roots) > REQUESTS_MAX:
         next_id = format_id(roots[REQUESTS_MAX])
         say(f"these are the first {REQUESTS_MAX} of {len(roots):,} requests; see the next with: trace {next_id}")
-    for root in roots[:REQUESTS_MAX]:
-        _trace(traces, root, root, as_json)
+    _trace_each(traces, [(root, root) for root in roots[:REQUESTS_MAX]], form)
 
 
-def _trace(traces: Traces, root: int, number: int, as_json: bool) -> None:
-    hops = traces.tree(root, number)
-    number = traces.known_as.get(number, number)
+def _trace_each(traces: Traces, requests: list[tuple[int, int]], form: _Form) -> None:
+    for index, (root, number) in enumerate(requests):
+        if index and form != "json":
+            sys.stdout.write("\n")
+        _trace(traces, root, number, form)
+
+
+def _trace(traces: Traces, root: int, number: int, form: _Form) -> None:
+    request = read_request(traces, root, number)
     if traces.left_out:
         say(
             f"{format_id(root)} led to more than {MESSAGES_MAX} messages: {traces.left_out} of them are left out, and "
             f"the last causes of {format_id(number)} and its effects are shown"
         )
-    line = _line_to(hops, number)
-    shown = [hop for _, hop in _walk(line)]
+    shown = [each.hop for each in request.messages]
     _say_gaps(traces, shown)
-    _say_wrong_clocks(shown)
-    if as_json:
-        for depth, hop in _walk(line):
-            print_json(_row(hop, depth, traces.contents))
+    if form == "json":
+        _say_wrong_clocks(shown)
+        parts: dict[int, list[PathPart]] = {}
+        for part in request.parts:
+            parts.setdefault(part.row, []).append(part)
+        for each in request.messages:
+            print_json(_row(each, parts.pop(each.hop.id, []) if each.path_ns else [], traces.contents))
         return
-    _show(line, number, traces)
+    start_ns = request.start_ns
+    began = clock_of(start_ns) if traces.trial is None else f"{(start_ns - traces.trial.wall_ns) / 1e9:.6f} s"
+    text = WaterfallText(request, traces.contents, screen_columns(), is_whole=form == "all")
+    waterfall = unfolded(request) if form == "all" else folded(request)
+    unguarded(sys.stdout).writelines(f"{line}\n" for line in text.lines(waterfall, began if start_ns else ""))
 
 
 def _say_gaps(traces: Traces, hops: list[Hop]) -> None:
@@ -196,7 +273,7 @@ def _number(traces: Traces, message: str, conditions: list[WhereCondition]) -> i
     if number is not None:
         return number
     known = traces.contents.names()
-    if short_name(message) in known:
+    if short_name(message) in {*known, *traces.contents.commands()}:
         having = f" with {' and '.join(map(str, conditions))}" if conditions else ""
         hint = (
             "Either none was sent, or newer messages have overwritten it. To keep every message, set `record: full` "
@@ -207,37 +284,14 @@ def _number(traces: Traces, message: str, conditions: list[WhereCondition]) -> i
     raise UserError(f"there is no message of type {message!r} in the recordings of this run.{hint}")
 
 
-def _line_to(hops: dict[int, Hop], number: int) -> Hop:
-    """Prune the tree to the message `number`, its causes and its effects. Returns the root."""
-    below = hops[number]
-    effects = sorted((below, *below.copies.values()), key=lambda each: each.target)
-    while below.cause in hops and below.cause != below.id:
-        cause = hops[below.cause].to(below.sender)
-        cause.effects = effects
-        below = cause
-        effects = [cause]
-    if below.id != below.root and below.root in hops:  # a cause that is not known
-        hops[below.root].effects = effects
-        below = hops[below.root]
-    return below
-
-
-def _walk(top: Hop) -> Iterator[tuple[int, Hop]]:
-    """Yield each message with its depth, before its effects. A tree may be too deep for recursion."""
-    waiting = [(0, top)]
-    while waiting:
-        depth, hop = waiting.pop()
-        yield depth, hop
-        waiting += [(depth + 1, each) for each in reversed(hop.effects)]
-
-
-def _row(hop: Hop, depth: int, contents: Contents) -> dict[str, Any]:
+def _row(message: TracedMessage, parts: list[PathPart], contents: Contents) -> dict[str, Any]:
     """Return a message as an object for `--json`."""
+    hop = message.hop
     ends = (hop.target, hop.sender)
     return {
         "id": format_id(hop.id),
         "cause": format_id(hop.cause) if hop.cause else None,
-        "depth": depth,
+        "depth": message.depth,
         "message": hop.wire,
         "sender": hop.sender,
         "target": hop.target,
@@ -250,83 +304,26 @@ def _row(hop: Hop, depth: int, contents: Contents) -> dict[str, Any]:
         "refusal": hop.refusal,
         "remark": hop.remark,
         "fields": {} if hop.body is None else contents.values(hop.wire + hop.mark, hop.encoded_body(), ends),
+        "fate": message.fate,
+        "note": message.note,
+        "answer": message.answer,
+        "place": message.place,
+        "is_inner": message.is_inner,
+        "start_ns": message.start_ns,
+        "end_ns": message.end_ns,
+        "critical_path": [_part_row(part) for part in parts],
     }
 
 
-def _show(top: Hop, number: int, traces: Traces) -> None:
-    times_ns = (hop.sent_ns or hop.handled_ns for _, hop in _walk(top))
-    began_ns = next(filter(None, times_ns), None)
-    rows: list[tuple[str, ...]] = []
-    folded = rows_of(top, number)
-    for depth, hop, times, skipped in folded[:SHOWN_MAX]:
-        if skipped:
-            rows.append((f"{'  ' * depth}... {skipped:,} more causes", "", "-", "-", "-", "", ""))
-        head = f"{'  ' * depth}{'> ' if hop.id == number and depth else ''}{_text(hop, traces.contents)}"
-        head += f" x {times:,}" if times > 1 else ""
-        own = form_of(hop.wire).origin or "a timer"
-        way = f"{hop.sender or 'nobody'} -> {hop.target}" if not hop.is_timer else f"{hop.target}, {own}"
-        sent_ns = hop.sent_ns or hop.handled_ns
-        rows.append(
-            (
-                head,
-                way if hop.wire else "",
-                _span(began_ns, hop.handled_ns, "+"),
-                _span(hop.sent_ns, hop.handled_ns),
-                _span(sent_ns, hop.answered_ns),
-                format_id(hop.id),
-                _ending(hop),
-            )
-        )
-    if began_ns is not None:
-        began = clock_of(began_ns) if traces.trial is None else f"{(began_ns - traces.trial.wall_ns) / 1e9:.6f} s"
-        sys.stdout.write(f"{began}\n")
-    columns = terminal.width()
-    if columns is not None and max(map(len, table(COLUMNS, rows))) > columns:
-        unguarded(sys.stdout).writelines(f"{line}\n" for row in rows for line in _stacked(row, columns))
-    else:
-        print_table(COLUMNS, rows)
-    left = len(folded[SHOWN_MAX:])
-    if left:
-        sys.stdout.write(f"and {left} more; --json shows all\n")
-
-
-def _stacked(row: tuple[str, ...], columns: int) -> Iterator[str]:
-    """Yield a row as lines for a narrow terminal: the message, and below it the outcome, the path and the times."""
-    head, way, at, waited, answered, number, ending = map(harmless, row)
-    indent = " " * min(len(head) - len(head.lstrip()), columns // 3)
-    below = f"{indent}| "
-    times = [f"{name} {span}" for name, span in (("at", at), ("waited", waited), ("answered", answered)) if span != "-"]
-    for line in terminal.wrapped(f"{indent}{head.lstrip()}  {number}", columns, below):
-        yield terminal.painted(line, terminal.BOLD)
-    tone = None if ending.startswith(tuple(ROUTINE_ERRORS.values())) else terminal.RED
-    for text, colour in ((ending, tone), (", ".join(filter(None, (way, *times))), None)):
-        if text:
-            yield from (terminal.painted(line, colour) for line in terminal.wrapped(below + text, columns, below))
-
-
-def _ending(hop: Hop) -> str:
-    if hop.lost:
-        return f"LOST: {hop.lost}"
-    if hop.refusal and hop.failure in ("", hop.refusal):
-        return f"REFUSED: {hop.refusal}".partition("\n")[0]
-    if hop.failure:
-        return f"FAILED: {hop.failure}".partition("\n")[0]
-    if hop.is_kept and not hop.came and not hop.remark.startswith("not known"):
-        return "not delivered yet: its sender keeps it"
-    return "not delivered: its shard had no leader" if hop.attempts == 0 else hop.remark.partition("\n")[0]
-
-
-def _span(start_ns: int | None, end_ns: int | None, sign: str = "") -> str:
-    return "-" if start_ns is None or end_ns is None else f"{(end_ns - start_ns) / 1e6:{sign}.3f} ms"
-
-
-def _text(hop: Hop, contents: Contents) -> str:
-    """Return a message's name with the fields that the recording has."""
-    if not hop.wire:
-        return "(in no recording)"
-    name = short_name(hop.wire)
-    if hop.body is None or isinstance(hop.body, LostValue):
-        return name
-    fields = contents.fields(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
-    text = ", ".join(f"{field}={value}" for field, value in fields.items())
-    return f"{name}({cut_after(text, BODY_LENGTH_MAX)})"
+def _part_row(part: PathPart) -> dict[str, Any]:
+    message = part.message
+    return {
+        "sort": part.sort,
+        "start_ns": part.start_ns,
+        "end_ns": part.end_ns,
+        "node": part.node,
+        "message_id": message and format_id(message.id),
+        "message": message and message.name,
+        "place": part.line or (message.place if message else ""),
+        "detail": part.detail,
+    }

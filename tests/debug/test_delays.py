@@ -1,0 +1,188 @@
+"""A trace names the kind and the place of a delay, and calls unknown what its recordings do not show."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.debug.planted import DELAY_NS, DELAY_S, Plan, PlantedRun, Work, Worker
+from zactor import Actor, Message, method, on
+from zactor.debug.request.listing import kinds_of, requests_in
+from zactor.debug.request.reading import read_request
+from zactor.debug.trace import Traces
+from zactor.recording.file import read
+
+pytestmark = pytest.mark.costly
+
+KINDS = ("sleep", "code", "thread", "sync", "mailbox", "busy", "way")
+
+
+def culprit(request):
+    reason = request.reasons[0]
+    assert reason.span_ns > 0.9 * DELAY_NS
+    return reason.part.sort, reason.part.node, reason.part.message and reason.part.message.name
+
+
+def slow_down(run, sender, receiver):
+    world = run.virtual.processes[sender]
+    send = world.send
+
+    def late(process, *frame):
+        delay_ns = DELAY_NS if process == receiver else 0
+        run.virtual.push_for(sender, run.virtual.now_ns + delay_ns, partial(send, process, *frame))
+        return True
+
+    world.send = late
+
+
+@pytest.mark.parametrize("seed", range(8 * len(KINDS)))
+def test_a_planted_delay_is_named_with_its_kind_and_place(tmp_path, seed):
+    lot = random.Random(seed)
+    kind = KINDS[seed % len(KINDS)]
+    count = lot.randint(2, 10)
+    parents = {f"n{index}": f"n{lot.randrange(index)}" for index in range(1, count)}
+    places = {node: f"p{lot.randrange(4)}" for node in ("n0", *parents)}
+    victim = lot.choice(list(parents))
+    if kind in ("way", "busy"):
+        places[victim] = places["neighbour"] = "far"
+    steps = {(victim, lot.choice(["before", "after"])): kind}
+    if kind in ("mailbox", "busy"):
+        steps = {(parents[victim], "before"): f"hold {victim}" if kind == "mailbox" else "burn neighbour"}
+
+    def plan(node, steps):
+        below = sorted((each for each in parents if parents[each] == node), key=lambda each: each != victim)
+        # All processes share the virtual clock, so code that takes time would also delay parallel branches.
+        is_parallel = kind not in ("code", "busy") and lot.random() < 0.5
+        calls = tuple(plan(each, steps) for each in below)
+        return Plan(node, steps.get((node, "before"), ""), steps.get((node, "after"), ""), calls, is_parallel)
+
+    run = PlantedRun(tmp_path, places)
+    run.work(plan("n0", {}))
+    if kind == "way":
+        slow_down(run, places[parents[victim]], "far")
+    number = run.work(plan("n0", steps), 4)
+
+    request = run.read(number)
+
+    assert culprit(request) == (kind, victim, {"mailbox": "hold", "busy": "burn", "way": None}.get(kind, "Work"))
+    (listed,) = kinds_of(requests_in(run.traces()))
+    assert (listed.count, listed.slowest.id) == (2, number)
+    assert listed.slowest.span_ns == pytest.approx(request.end_ns - request.start_ns, abs=10**6)
+
+
+@pytest.mark.parametrize("slow", range(5))
+def test_the_slow_one_among_the_messages_of_a_turn_is_blamed(tmp_path, slow):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    works = [Work(plan=Plan("a", "code" if index == slow else "")) for index in range(5)]
+    client = run.client
+    asks = [client.ask(client.to("a"), each) for each in works]
+
+    part = run.read(run.work(Plan("a"))).reasons[0].part
+
+    assert (part.sort, part.message.id) == ("mailbox", asks[slow].id)
+
+
+def test_a_holder_is_found_that_began_long_before(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "other": "p"})
+    run.client.say("a", Worker.hold())
+    for _ in range(300):
+        run.work(Plan("other"), 0.0005)
+
+    reason = run.read(run.work(Plan("a"))).reasons[0]
+
+    assert (reason.part.message.name, reason.because.part.sort) == ("hold", "sleep")
+    assert reason.because.part.line.startswith("planted.py:")
+
+
+def test_a_tell_lasts_until_its_last_effect(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    run.client.say("a", Work(plan=Plan("a", "hold b")))
+    run.virtual.run(seconds=1)
+
+    (listed,) = requests_in(run.traces())
+
+    assert listed.span_ns > DELAY_NS
+    assert culprit(run.read(listed.id)) == ("sleep", "b", "hold")
+
+
+class Item(Message[None]):
+    pass
+
+
+class Pooled(Actor):
+    @method(concurrency=1)
+    async def single(self, seconds: float) -> None:
+        await self.sleep(seconds)
+
+    @on(batch=4, wait_s=DELAY_S)
+    def items(self, messages: list[Item]) -> None:
+        pass
+
+    @method(interleave=True)
+    async def produce(self) -> AsyncIterator[int]:
+        yield 1
+        await self.sleep(DELAY_S)
+        yield 2
+
+    @method
+    async def consume(self) -> int:
+        return sum([each async for each in self.stream(self._cell.kernel.ref("b"), Pooled.produce())])
+
+
+@pytest.mark.parametrize("process", ["p", "q"])
+def test_the_path_follows_places_batches_and_streams(tmp_path, process):
+    run = PlantedRun(tmp_path, {"a": "p", "b": process}, Pooled)
+    run.client.say("a", Pooled.single(DELAY_S))
+
+    numbers = [run.ask("a", each) for each in (Pooled.single(0.0), Item(), Pooled.consume())]
+
+    found = [culprit(run.read(number)) for number in numbers]
+    assert found == [("mailbox", "a", "single"), ("mailbox", "a", None), ("sleep", "b", "produce")]
+
+
+@pytest.mark.parametrize("hosts", [{}, {"q": "far"}])
+@pytest.mark.parametrize("ahead_s", [-3600, -3, -0.4, 0.4, 3])
+def test_a_wrong_clock_moves_no_blame(tmp_path, ahead_s, hosts):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    world = run.virtual.processes["q"]
+    wall_ns = world.wall_ns
+    world.wall_ns = lambda: wall_ns() + int(ahead_s * 1e9)
+    number = run.work(Plan("a", calls=(Plan("b", "thread"),)))
+    traces = run.traces()
+    traces.hosts = hosts
+
+    large = [each.part for each in run.read(number, traces).reasons if each.span_ns > DELAY_NS / 2]
+
+    assert [(part.sort, part.node) for part in large if part.sort != "unknown"] == [("thread", "b")]
+
+
+@pytest.mark.parametrize("harm", ["cut", "cut within", "flip", "remove"])
+def test_a_harmed_recording_gives_the_true_culprit_or_none(tmp_path, harm):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    run.work(Plan("b", "code"))
+    number = run.work(Plan("a", "hold b", calls=(Plan("b"),)))
+    run.recorders["q"].close()
+    path = tmp_path / "q.1.rec"
+    content = path.read_bytes()
+    found = set()
+    for at in list(dict(read(path).records))[2:]:
+        flipped = content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :]
+        path.write_bytes({"cut": content[:at], "cut within": content[: at + 9], "flip": flipped, "remove": b""}[harm])
+        found.add(culprit(run.read(number)))
+
+    assert found - {("mailbox", "b", "hold"), ("mailbox", "b", None)} == {("unknown", "b", None)}
+
+
+def test_an_older_recording_has_no_exact_time():
+    traces = Traces(list((Path(__file__).parent / "format-1").glob("*.rec")))
+    number = traces.last_of("StoreSmall")
+
+    request = read_request(traces, traces.root_of(number), number)
+
+    request.assert_invariants()
+    assert (request.subject.fate, request.is_exact) == ("answered", False)
+    assert {part.sort for part in request.parts} <= {"way", "unknown"}

@@ -1,0 +1,95 @@
+"""Each message of a request has its true fate, also if it hangs, never left, or has crashed its process."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.debug.planted import Plan, PlantedRun, Work
+from zactor.debug.crashes import Reports
+from zactor.debug.request.listing import failed_ones, requests_in
+from zactor.debug.request.reading import running_at_end
+from zactor.message import format_id
+
+pytestmark = pytest.mark.costly
+
+
+def fates(request):
+    return [each.fate for each in request.messages]
+
+
+@pytest.mark.parametrize("process", ["p", "q"])
+@pytest.mark.parametrize(
+    ("step", "seconds", "expected"),
+    [
+        ("", 1, ["answered", "answered"]),
+        ("refuse", 1, ["answered", "refused"]),
+        ("raise", 1, ["answered", "failed"]),
+        ("hang", 1, ["running", "running"]),
+        ("hang", 7, ["answered", "failed"]),
+    ],
+)
+def test_an_ask_has_one_fate_wherever_its_receiver_lives(tmp_path, process, step, seconds, expected):
+    run = PlantedRun(tmp_path, {"a": "p", "b": process})
+    number = run.work(Plan("a", calls=(Plan("b", step),)), seconds)
+
+    assert fates(run.read(number, run.traces(is_trial=True))) == expected
+
+
+@pytest.mark.parametrize("process", ["p", "q"])
+@pytest.mark.parametrize(("seconds", "expected"), [(2, ["running", "waiting"]), (7, ["answered", "failed"])])
+def test_an_ask_behind_a_hanging_handler_names_it(tmp_path, process, seconds, expected):
+    run = PlantedRun(tmp_path, {"a": "p", "b": process, "c": process})
+    run.client.say("b", Work(plan=Plan("b", "hang")))
+    run.virtual.run(seconds=0.1)
+    number = run.work(Plan("a", calls=(Plan("b"),)), seconds)
+    run.work(Plan("c"), 0.1)
+
+    request = run.read(number, run.traces(is_trial=True))
+
+    assert fates(request) == expected
+    assert '"hang"' in request.reasons[0].part.message.text
+
+
+def test_asks_that_never_left_have_rows(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    run.virtual.pause("q")
+    number = run.work(Plan("a", calls=(Plan("b"),) * 3, is_parallel=True))
+
+    assert fates(run.read(number, run.traces(is_trial=True))) == ["running", "waiting", "waiting", "waiting"]
+
+
+def test_a_crash_is_that_of_the_running_handler_and_not_of_the_last_message(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "p", "c": "p"})
+    deadly = run.work(Plan("a", "sleep", "die"), 0.1)
+    victim = run.work(Plan("b", "hang"), 0.1)
+    done = run.work(Plan("c"))
+
+    found = [(each.fate, each.note) for each in (run.read(number).subject for number in (deadly, victim, done))]
+
+    assert found == [
+        ("crashed", "p died in this handler: killed by signal 11"),
+        ("crashed", "p died while this handler waited: killed by signal 11"),
+        ("answered", ""),
+    ]
+    reports = Reports(run.folder, "zactor")
+    assert f"\nMessage\n  {format_id(deadly)} " in reports.write(reports.crashes()[0]).read_text()
+
+
+def test_a_process_that_dies_between_turns_blames_no_message(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    run.client.say("a", Work(plan=Plan("a")))
+    run.virtual.run(seconds=1)
+    run.virtual.on_death()
+    traces = run.traces()
+
+    assert running_at_end(run.folder / "p.1.rec", traces.contents) is None
+    assert fates(run.read(traces.last_of("Work"))) == ["handled"]
+
+
+def test_a_failed_request_is_preferred_to_a_hidden_failure_and_to_a_refusal(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    for plan in (Plan("a", "refuse"), Plan("a", calls=(Plan("b", "raise"),)), Plan("a", "raise")):
+        number = run.work(plan)
+        run.work(Plan("a"))
+
+        assert [each.id for each in failed_ones(requests_in(run.traces()))] == [number]

@@ -1,0 +1,59 @@
+"""A trace and a diagram fit their screen, and folding hides nothing that matters."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.debug.planted import Plan, PlantedRun, Worker
+from zactor.cli.waterfall import WaterfallText
+from zactor.debug.request.folding import folded, unfolded
+from zactor.debug.run import RunFolder
+from zactor.view.diagram import as_text, steps_of_request
+
+
+def fan_out(folder, steps):
+    run = PlantedRun(folder, {"a": "p"} | {f"w{index}": "q" for index in range(len(steps))})
+    calls = tuple(Plan(f"w{index}", step) for index, step in enumerate(steps))
+    return run, run.read(run.work(Plan("a", calls=calls, is_parallel=True)))
+
+
+def lines_of(run, request, columns=100):
+    return list(WaterfallText(request, run.traces().contents, columns, is_whole=False).lines(folded(request), ""))
+
+
+def test_alike_branches_and_failures_are_counted_and_the_slow_branch_stays(tmp_path):
+    _, request = fan_out(tmp_path, [*[""] * 10, "sleep", *[""] * 10, "raise", "raise", "raise"])
+
+    rows = folded(request).rows
+
+    assert [(row.message.hop.target, row.times) for row in rows] == [("a", 1), ("w0", 20), ("w10", 1), ("w21", 3)]
+    assert sum(1 + len(row.folded) for row in rows) == len(unfolded(request).rows) == 25
+
+
+@pytest.mark.parametrize(("count", "is_folded"), [(7, False), (8, True)])
+def test_fewer_than_eight_branches_are_all_shown(tmp_path, count, is_folded):
+    assert bool(folded(fan_out(tmp_path, [""] * count)[1]).folds) == is_folded
+
+
+def test_a_deep_request_fits_each_width_and_keeps_its_culprit(tmp_path):
+    run = PlantedRun(tmp_path, {f"n{index}": "p" for index in range(40)})
+    plan = Plan("n39", "sleep")
+    for index in reversed(range(39)):
+        plan = Plan(f"n{index}", calls=(plan,))
+    request = run.read(run.work(plan))
+    steps = steps_of_request(RunFolder(tmp_path), folded(request))
+
+    for columns in (40, 60, 80, 100, 120):
+        lines = lines_of(run, request, columns)
+        assert max(map(len, [*lines, *as_text(steps, columns)])) <= columns
+        assert any("n39" in line and "|zzz" in line for line in lines)
+        assert columns < 80 or len(lines) <= 40
+
+
+def test_answers_keep_their_secrets_and_fields_stay_text(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"})
+
+    text = "\n".join(lines_of(run, run.read(run.ask("a", Worker.token("\x1b[2J\x9b")))))
+
+    assert "and answered ***" in text
+    assert text.replace("\n", "").isprintable()

@@ -1,0 +1,318 @@
+"""Draws a request as text: the outcome and its main reasons, a row with a bar for each message, and the warnings."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator
+
+from zactor.cli import terminal
+from zactor.debug.blame import ROUTINE_ERRORS
+from zactor.debug.envelopes import form_of
+from zactor.debug.event_text import LEVEL_STYLES, node_of, text_of
+from zactor.debug.formatting import Contents, short_name
+from zactor.debug.hops import Hop
+from zactor.debug.request.fates import TIMEOUTS
+from zactor.debug.request.model import (
+    BAD_FATES,
+    OPEN_FATES,
+    Fate,
+    PartSort,
+    TracedMessage,
+    TracedRequest,
+    Waterfall,
+    WaterfallRow,
+)
+from zactor.debug.request.sentences import (
+    SORT_WORDS,
+    call_cut,
+    first_trouble,
+    folds_text,
+    main_reasons,
+    mark_of,
+    note_of,
+    outcome_of,
+    reason_text,
+    span_text,
+)
+from zactor.debug.runlog import Event
+from zactor.errors import is_own_file
+from zactor.message import format_id
+from zactor.recording.values import LostValue
+from zactor.system.terminal import BOLD, CYAN, DIM, GREEN, RED, YELLOW
+from zactor.values.event_names import own_name
+from zactor.values.phrases import counted, cut_after
+from zactor.values.text import one_line
+
+BODY_LENGTH_MAX = 60
+"""With `--all`, so many characters are shown of a message's fields, and of its answer."""
+
+SHOWN_MAX = 1_000
+"""The most rows with `--all`. `--json` has all messages."""
+
+EVENTS_MAX = 4
+LINES_MAX = 3
+"""The most log events, and the most lines of one sentence or note, without `--all`."""
+
+COLUMNS = ("MESSAGE", "ID", "NODE", "TOOK")
+
+SIGNS: dict[PartSort, tuple[str, str | None]] = {
+    "way": ("-", None),
+    "mailbox": ("w", YELLOW),
+    "busy": ("b", YELLOW),
+    "stalled": ("!", RED),
+    "queue": ("q", YELLOW),
+    "code": ("#", GREEN),
+    "thread": ("t", CYAN),
+    "io": ("i", CYAN),
+    "sleep": ("z", CYAN),
+    "sync": ("d", CYAN),
+    "unknown": ("?", None),
+}
+"""The sign and the colour of each sort of time. The signs alone say all, since a pipe has no colours."""
+
+_FRAME = re.compile(r'^ +File "(.*)", line (\d+)', re.MULTILINE)
+
+
+def screen_columns() -> int:
+    """Return `COLUMNS`, or the width of the terminal, or 100. No table fits into fewer than 40."""
+    return max(40, shutil.get_terminal_size((100, 40)).columns)
+
+
+def message_text(hop: Hop, contents: Contents, length_max: int = BODY_LENGTH_MAX) -> str:
+    """Return a message's name with the fields that the recording has."""
+    if not hop.wire:
+        return "(in no recording)"
+    name = short_name(hop.wire)
+    if hop.body is None or isinstance(hop.body, LostValue):
+        return name
+    fields = contents.fields(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
+    text = ", ".join(f"{field}={value}" for field, value in fields.items())
+    return one_line(f"{name}({cut_after(text, length_max)})")
+
+
+class WaterfallText:
+    """The lines for one request. With `is_whole`, rows have their senders, and are not cut to fit."""
+
+    def __init__(self, request: TracedRequest, contents: Contents, columns: int, *, is_whole: bool) -> None:
+        self._request = request
+        self._contents = contents
+        self._columns = columns
+        self._is_whole = is_whole
+        self._bar_width = min(40, columns // 5 if columns >= 100 else columns // 6)
+        self._drawn: set[PartSort] = set()
+
+    def lines(self, waterfall: Waterfall, began: str) -> Iterator[str]:
+        """Yield the lines, which are safe for a terminal. `began` is the request's time of day."""
+        yield from self._sentences()
+        yield ""
+        yield from self._table(waterfall.rows[:SHOWN_MAX], began)
+        if left := len(waterfall.rows[SHOWN_MAX:]):
+            yield f"and {left} more; --json shows all"
+        legend = [f"{SIGNS[sort][0]} {words}" for sort, words in SORT_WORDS.items() if sort in self._drawn]
+        yield from self._wrapped(f"critical path: {'  '.join(legend) or 'no time has passed'}", "  ", DIM)
+        if waterfall.folds:
+            flag = "--json" if self._is_whole else "--all"
+            yield from self._wrapped(f"folded: {folds_text(waterfall.folds)}; {flag} shows them", "  ", DIM)
+        yield from self._events()
+
+    def _wrapped(self, text: str, indent: str, colour: str | None = None) -> Iterator[str]:
+        text = one_line(text)
+        columns = self._columns - min(self._columns // 2, max(0, _width(text) - len(text)))
+        lines = terminal.wrapped(text, None if self._is_whole and terminal.width() is None else columns, indent)
+        if len(lines) > LINES_MAX and not self._is_whole:
+            lines[LINES_MAX - 1 :] = [_cut(f"{lines[LINES_MAX - 1]} {lines[LINES_MAX].lstrip()}...", self._columns)]
+        return (terminal.painted(line, colour) for line in lines)
+
+    def _sentences(self) -> Iterator[str]:
+        request = self._request
+        subject = request.subject
+        text = message_text(subject.hop, self._contents, max(BODY_LENGTH_MAX, self._columns - 40))
+        outcome = one_line(outcome_of(request))
+        if subject.answer is not None and not self._is_whole:
+            room = self._columns - _width(text) - 1
+            outcome = _cut(outcome, room if room >= 40 else self._columns - 4)
+        yield from self._wrapped(f"{text} {outcome}", "    ", BOLD + (_tone(subject.fate) or ""))
+        trouble = first_trouble(request)
+        if trouble is not None and not (trouble.error in TIMEOUTS and subject.fate == "failed"):  # the reasons say more
+            where = f"{short_name(trouble.hop.wire)} at {trouble.hop.target}{trouble.place and f' ({trouble.place})'}"
+            yield from self._wrapped(f"  {where} {note_of(trouble)}", "      ", RED)
+        for reason in main_reasons(request):
+            lead = "  "
+            while True:
+                room = self._columns - len(lead) - len(reason_text(reason, 0))
+                name = reason.part.message.name if reason.part.message else ""
+                yield from self._wrapped(lead + reason_text(reason, min(60, room + len(name) + 5)), "      ")
+                if reason.because is None:
+                    break
+                lead = "    which spent " if reason.count == 1 else "    of which one spent "
+                reason = reason.because
+
+    def _table(self, rows: list[WaterfallRow], began: str) -> Iterator[str]:
+        ways = [one_line(self._way(row.message.hop)) for row in rows]
+        way_width = max(len("NODE"), *map(_width, ways))
+        is_fitted = not self._is_whole or terminal.width() is not None
+        if is_fitted:
+            way_width = min(way_width, self._columns // (3 if self._is_whole else 5))
+        width = max(_width(self._label(row, None)) + len(format_id(row.message.hop.id)) + 2 for row in rows)
+        if is_fitted:
+            width = min(width, self._columns - way_width - self._bar_width - 14)
+        message, number, node, took = COLUMNS
+        head = f"{message}{number:>{max(3, width - len(message))}}  {node:{way_width}} {took:>7}  {began}"
+        yield terminal.painted(head[: self._columns if is_fitted else None], DIM)
+        for row, way in zip(rows, ways, strict=True):
+            yield from self._row(row, width, way, way_width)
+
+    def _row(self, row: WaterfallRow, width: int, way: str, way_width: int) -> Iterator[str]:
+        message = row.message
+        number = format_id(message.hop.id)
+        room = width - len(number) - 2
+        label = self._label(row, None if self._is_whole else room)
+        indent = self._indent(row) + "    "
+        is_way_cut = _width(way) > way_width
+        if _width(label) > room or (is_way_cut and self._is_whole):  # the message gets a line of its own
+            label = self._label(row, None if self._is_whole else self._columns)
+            words = [label, number if len(number) > width else "", way if is_way_cut else ""]
+            yield from self._wrapped("  ".join(filter(None, words)), indent)
+            label = ""
+            number = "" if len(number) > width else number
+        way = _cut(way, way_width)
+        took = (
+            "-" if message.start_ns is None or message.end_ns is None else span_text(message.end_ns - message.start_ns)
+        )
+        label += " " * (width - _width(label) - len(number))
+        way += " " * (way_width - _width(way))
+        line = f"{label}{terminal.painted(number, DIM)}  {way} {took:>7}  |{self._bar(row)}|"
+        note = note_of(message)
+        if self._is_whole and terminal.width() is None:  # one line for each row, for `grep`
+            yield f"{line}  {one_line(note)}".rstrip()
+            return
+        yield line
+        if note and not self._has_short_note(message):
+            yield from self._wrapped(indent + note, indent, _tone(message.fate))
+
+    def _has_short_note(self, message: TracedMessage) -> bool:
+        """Return whether a word in the row says enough. The first line has the whole note of the request."""
+        is_plain = not message.note or message.error in ROUTINE_ERRORS or message is self._request.subject
+        return is_plain and bool(mark_of(message)) and not self._is_whole
+
+    def _way(self, hop: Hop) -> str:
+        if not (self._is_whole and hop.wire):
+            return hop.target
+        if hop.is_timer:
+            return f"{hop.target}, {form_of(hop.wire).origin or 'a timer'}"
+        return f"{hop.sender or 'nobody'} -> {hop.target}"
+
+    def _indent(self, row: WaterfallRow) -> str:
+        """Return two spaces for each of the first levels, and then one, up to a limit."""
+        is_free = self._is_whole and terminal.width() is None
+        return " " * min(row.depth + min(row.depth, 4), 100 if is_free else self._columns // 6)
+
+    def _label(self, row: WaterfallRow, room: int | None) -> str:
+        """Return a message with its answer. Both are cut to fit into `room`, but the message's name stays."""
+        message = row.message
+        hop = message.hop
+        lead = self._indent(row)
+        if message is self._request.subject and row.depth:
+            lead += "> "
+        if row.times > 1:
+            lead += f"{row.times:,} x "
+        if hop.is_timer and not self._is_whole and not form_of(hop.wire).origin:
+            lead += "timer "
+        text = message_text(hop, self._contents)
+        answer = (
+            ""
+            if message.answer in (None, "null")
+            else f" = {one_line(cut_after(str(message.answer), BODY_LENGTH_MAX))}"
+        )
+        mark = f" {mark_of(message)}" if self._has_short_note(message) else ""
+        if room is not None:
+            room -= len(lead) + len(mark)
+            answer_room = min(max(room // 3, room - _width(text)), room - len(call_cut(text, 0)))
+            answer = _cut(answer, answer_room) if answer_room >= min(9, len(answer)) else ""
+            text = call_cut(text, len(_cut(text, room - _width(answer))))
+        return f"{lead}{text}{answer}{mark}"
+
+    def _bar(self, row: WaterfallRow) -> str:
+        request = self._request
+        cell_ns = max(1, request.end_ns - request.start_ns) / self._bar_width
+
+        def cells(start_ns: int, end_ns: int) -> Iterator[tuple[int, float]]:
+            low = (start_ns - request.start_ns) / cell_ns
+            high = (end_ns - request.start_ns) / cell_ns
+            last = self._bar_width - 1
+            for index in range(min(last, max(0, int(low))), min(last, int(high)) + 1) if high >= 0 else ():
+                yield index, min(high, index + 1) - max(low, index)
+
+        signs = [" "] * self._bar_width
+        message = row.message
+        if message.start_ns is not None:
+            for index, _ in cells(message.start_ns, message.end_ns or message.start_ns):
+                signs[index] = terminal.painted(">" if message.start_ns > request.end_ns else ".", DIM)
+        shares: dict[int, dict[PartSort, float]] = {}
+        for part in row.parts:
+            for index, share in cells(part.start_ns, part.end_ns):
+                own = shares.setdefault(index, {})
+                own[part.sort] = own.get(part.sort, 0) + share
+        for index, own in shares.items():
+            if sum(own.values()) >= 1 / 3:
+                sort = max(own, key=own.__getitem__)
+                self._drawn.add(sort)
+                signs[index] = terminal.painted(*SIGNS[sort])
+        return "".join(signs)
+
+    def _events(self) -> Iterator[str]:
+        """Yield the warnings and errors, with alike ones counted. Errors come first."""
+        firsts: dict[object, Event] = {}
+        counts: Counter[object] = Counter()
+        for index, event in enumerate(self._request.events):
+            key = index if self._is_whole else (node_of(event).partition("/")[0], str(event.get("event")))
+            firsts.setdefault(key, event)
+            counts[key] += 1
+        keys = sorted(firsts, key=lambda key: firsts[key].get("level") != "error")
+        shown = keys[: SHOWN_MAX if self._is_whole else EVENTS_MAX]
+        if shown:
+            yield ""
+        for key in shown:
+            event = firsts[key]
+            text = f"{counts[key]:,} x " if counts[key] > 1 else ""
+            yield from self._wrapped(text + _event_text(event), "    ", LEVEL_STYLES.get(str(event.get("level"))))
+        if left := sum(counts[key] for key in keys[len(shown) :]):
+            yield f"and {counted(left, 'more event')}; --all shows them"
+
+
+def _event_text(event: Event) -> str:
+    left_out = ["traceback", "message_id", "trace_id", "span_id"]
+    if own_name(event) == "handler_failed":  # the row has the message
+        left_out += ["message", "batch_ids", *(["where"] if event.get("where") == "handler" else [])]
+    fields = {key: value for key, value in event.items() if key not in left_out}
+    _, _, words = text_of(fields | {"node": "", "process": ""}).partition("] ")
+    frames = _FRAME.findall(str(event.get("traceback", "")))
+    users = [f" ({file.rpartition('/')[2]}:{line})" for file, line in frames if _is_users(file)]
+    return f"{event.get('level')} at {node_of(event)}{''.join(users[-1:])}: {words.rstrip()}"
+
+
+def _is_users(file: str) -> bool:
+    return not is_own_file(file) and "/lib/python" not in file and not file.startswith("<")
+
+
+def _tone(fate: Fate) -> str | None:
+    if fate in BAD_FATES:
+        return RED
+    return YELLOW if fate in (*OPEN_FATES, "refused") else None
+
+
+def _width(text: str) -> int:
+    """Return the number of columns that a text fills."""
+    return len(text) + (0 if text.isascii() else sum(unicodedata.east_asian_width(each) in "WF" for each in text))
+
+
+def _cut(text: str, width: int) -> str:
+    if _width(text) <= width:
+        return text
+    text = text[: max(0, width - 3)]
+    while text and _width(text) > width - 3:
+        text = text[:-1]
+    return f"{text}..."

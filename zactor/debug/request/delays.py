@@ -1,0 +1,168 @@
+"""Says what one process was doing while a message waited there: the parts of a path that need no other process.
+
+A path is built backwards. `now_ns` is the time down to which all is explained, and each method explains the time from
+there down to `floor_ns` at most. So the parts have no gap and no overlap, whatever a recording or a clock says.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+
+from zactor.debug.request.model import PartSort, PathPart
+from zactor.debug.request.processes import Located, RequestProcesses
+from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage, TimedTurn
+from zactor.kernel.scheduler import STRIDE
+from zactor.kernel.timeline import IN_COMMIT, IN_SEVERAL, IN_TURN_END
+
+DOUBT_NS = 20_000_000
+"""A gap up to this length counts as the way, which includes waiting for a CPU. A longer one needs evidence."""
+
+OLDER = "an older zactor did not record the ends of turns"
+
+
+class PathParts:
+    """Collects the parts of a path that ends at `end_ns`, the latest first. New parts belong to the message `row`."""
+
+    def __init__(self, processes: RequestProcesses, end_ns: int, row: int) -> None:
+        self._processes = processes
+        self.now_ns = end_ns
+        self.row = row
+        self.parts: list[PathPart] = []
+        self.blockers: dict[tuple[int, str], Located] = {}
+        """The suspended handlers behind which the path has waited, by id and node."""
+
+    def add(
+        self,
+        since_ns: int,
+        sort: PartSort,
+        node: str,
+        message: SeenMessage | None = None,
+        detail: str = "",
+        line: str = "",
+    ) -> None:
+        """Explain the time since `since_ns`."""
+        if since_ns < self.now_ns:
+            named = self._processes.named(message) if message is not None and message.kind else None
+            is_unread = named is None and message is not None and not (message.is_suspended and not message.id)
+            self.parts.append(PathPart(sort, since_ns, self.now_ns, self.row, node, named, detail, line, is_unread))
+            self.now_ns = since_ns
+
+    def gap(self, since_ns: int, node: str, why: str = "") -> None:
+        """Explain a time of which nothing is recorded."""
+        if self.now_ns - since_ns > DOUBT_NS:
+            self.add(since_ns, "unknown", node, detail=why)
+        self.add(since_ns, "way", node)
+
+    def work(self, turns: ProcessTurns, floor_ns: int, node: str, own: SeenMessage | None = None) -> None:
+        """Explain a time in which `node` was ready to go on, by the work of its process. Work for `own` is no wait."""
+        for span in self._spans(turns, floor_ns):
+            self._idle(turns, span.end_ns, node)
+            self._span(turns, span, max(floor_ns, span.start_ns), node, own)
+        self._idle(turns, floor_ns, node)
+
+    def unheard(self, turns: ProcessTurns, floor_ns: int, node: str, *, with_stalls: bool = True) -> None:
+        """Explain why a process has read a frame or a result only now, as far as that was the process's fault.
+
+        A process looks for both between passes, and may need two looks. So earlier passes have delayed nothing.
+        """
+        count = bisect_left(turns.pass_ends, self.now_ns)
+        since_ns = max(floor_ns, turns.pass_ends[count - 3]) if count >= 3 else floor_ns
+        for span in self._spans(turns, since_ns):
+            if with_stalls and self._was_stalled(turns, span.end_ns):
+                self.add(span.end_ns, "stalled", node)
+            if self.now_ns - span.end_ns > DOUBT_NS:
+                return
+            if span.work is not None:
+                self.add(span.end_ns, "way", node)
+                self._span(turns, span, max(floor_ns, span.start_ns), node, None)
+        if with_stalls and self._was_stalled(turns, since_ns):
+            awake = [each for each in turns.pass_ends[:count][-3:] if each < self.now_ns - DOUBT_NS]
+            self.add(max([since_ns, *awake]), "stalled", node)
+
+    def mailbox(self, got: Located, floor_ns: int) -> None:
+        """Explain the time for which a message has waited at its actor."""
+        turns, message = got
+        node = message.target
+        for holder in self._holders(got):
+            if self.now_ns <= floor_ns or (holder.ended and holder.ended.end_ns <= floor_ns):
+                break
+            if holder.began is not None and holder.began.at_ns < self.now_ns:
+                if holder.ended is not None:
+                    self._unheld(got, holder.ended.end_ns)
+                self.blockers[holder.id, node] = Located(turns, holder)
+                detail = "" if holder.kind else "behind unknown messages"
+                detail = detail if holder.id else "until it had started"
+                self.add(max(floor_ns, holder.began.at_ns), "mailbox", node, holder, detail)
+        self._unheld(got, floor_ns)
+
+    def _holders(self, got: Located) -> Iterator[SeenMessage]:
+        """Yield the handlers that may have kept a message waiting, beginning with the one that ended last."""
+        turns, message = got
+        found = turns.holders[message.target]
+        if message.is_queued or message.batch is not None:  # the handler's places may have been taken
+            alike = [each for each in turns.suspended[message.target] if each.kind == message.kind]
+            if message.began is not None:
+                alike = [each for each in alike if each.ended and each.ended.index <= message.began.index]
+            if message.is_queued or any(each.ended is message.began for each in alike):
+                found = sorted([*found, *alike], key=lambda each: each.ended.index if each.ended else len(turns.turns))
+        return (each for each in reversed(found) if each is not (message.batch or message))
+
+    def _unheld(self, got: Located, floor_ns: int) -> None:
+        turns, message = got
+        node = message.target
+        for boot in turns.boots:
+            if boot.actor == node and floor_ns < boot.at_ns <= self.now_ns:
+                self.work(turns, boot.at_ns, node)
+                failed = turns.turn_before(node, boot)
+                self.add(max(floor_ns, failed.end_ns if failed else 0), "mailbox", node, None, "until it had restarted")
+        count = len(self.parts)
+        self.work(turns, floor_ns, node)
+        for part in self.parts[count:] if message.batch is not None else ():
+            if part.sort in ("way", "unknown"):
+                part.sort = "mailbox"
+                part.detail = "for its batch to fill"
+
+    def _spans(self, turns: ProcessTurns, floor_ns: int) -> Iterator[BusySpan]:
+        for index in reversed(range(bisect_left(turns.spans, self.now_ns, key=lambda span: span.start_ns))):
+            if turns.spans[index].end_ns <= floor_ns:
+                return
+            yield turns.spans[index]
+
+    def _was_stalled(self, turns: ProcessTurns, since_ns: int) -> bool:
+        is_long = self.now_ns - since_ns > DOUBT_NS
+        return is_long and any(start < self.now_ns - DOUBT_NS < end for start, end in turns.stalls)
+
+    def _idle(self, turns: ProcessTurns, since_ns: int, node: str) -> None:
+        if self._was_stalled(turns, since_ns):
+            self.add(since_ns, "stalled", node)
+        self.gap(since_ns, node, "" if turns.has_times else OLDER)
+
+    def _span(self, turns: ProcessTurns, span: BusySpan, since_ns: int, node: str, own: SeenMessage | None) -> None:
+        suspects = [turns.got.get((number, span.actor)) for number in dict.fromkeys(span.messages)]
+        if span.work == IN_SEVERAL and span.turn is not None:
+            suspects = [*_taken_by(span.turn)[1:][-STRIDE:]]
+        message = suspects[-1] if suspects else None
+        is_own = own is not None and span.actor == own.target and (own.batch or own) in suspects
+        sort: PartSort = "mailbox" if span.actor == node else "busy"
+        if span.work == IN_COMMIT and span.actor == node:
+            self.add(since_ns, "sync", node, own, "to store its state")
+        elif span.work == IN_TURN_END and own is not None and span.actor == node:
+            self.add(since_ns, "code", node, None, "on_turn_end")
+        elif span.work in (IN_COMMIT, IN_TURN_END):
+            what = "the commit" if span.work == IN_COMMIT else "on_turn_end"
+            self.add(since_ns, sort, node, None, f"behind {what} of {span.actor}")
+        elif len(suspects) > 1 and span.end_ns - span.start_ns > DOUBT_NS:
+            named = [self._processes.named(each) for each in suspects if each and each.kind]
+            names = dict.fromkeys(f"{each.name} ({each.place})" if each.place else each.name for each in named)
+            words = f"one of {len(suspects)} messages of {span.actor}: {', '.join(names)}"
+            self.add(since_ns, "unknown" if is_own else sort, node, None, f"{'in' if is_own else 'behind'} {words}")
+        elif is_own:
+            self.add(since_ns, "code", node, own)
+        else:
+            message = message or SeenMessage(0)
+            self.add(since_ns, sort, node, message, "" if message.kind else f"behind work of {span.actor}")
+
+
+def _taken_by(turn: TimedTurn) -> list[SeenMessage]:
+    return [each for each in turn.inputs if isinstance(each, SeenMessage)]

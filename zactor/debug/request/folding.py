@@ -1,0 +1,176 @@
+"""Chooses the rows of a request that fit a screen. A folded message and its time count for the row that hides it.
+
+No rule hides the message that was asked for, a large part of the critical path, or the first of alike failures.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+
+from zactor.debug.blame import ROUTINE_ERRORS
+from zactor.debug.request.delays import DOUBT_NS
+from zactor.debug.request.model import BAD_FATES, FoldSort, TracedMessage, TracedRequest, Waterfall, WaterfallRow
+from zactor.debug.request.reading import parents_of
+from zactor.debug.trace import rows_of
+
+ALIKE_MIN = 8
+"""So many alike branches are folded. Fewer are all shown, such as the attempts of a balancer."""
+
+ROWS_MAX = 24
+"""With the sentences above and the notes between, so many rows fill a screen of 40 lines."""
+
+CAUSES_MAX = 5
+"""The most causes that are shown between the root and the message that was asked for."""
+
+UNFOLDED_MAX = 1_000
+"""In a request with more messages, a repeating timer stays one row, so that its ticks do not push out all others."""
+
+_NUMBER = re.compile(r"\d+")
+
+
+def folded(request: TracedRequest, rows_max: int = ROWS_MAX) -> Waterfall:
+    """Return the rows that a person wants to see first."""
+    folds = _Folds(request)
+    folds.inner()
+    folds.ticks()
+    folds.alike()
+    folds.causes()
+    folds.overflow(rows_max)
+    return folds.waterfall()
+
+
+def unfolded(request: TracedRequest) -> Waterfall:
+    """Return a row for each message. Only long chains of causes above the message that was asked for are shortened."""
+    folds = _Folds(request)
+    folds.ticks(only_causes=len(request.messages) <= UNFOLDED_MAX)
+    return folds.waterfall()
+
+
+class _Folds:
+    """The messages of a request by their indices, and which of them are hidden."""
+
+    def __init__(self, request: TracedRequest) -> None:
+        self._request = request
+        self._messages = messages = request.messages
+        self._parents = parents_of(messages)
+        self._first = next(index for index, each in enumerate(messages) if each is request.subject)
+        self._hidden: dict[int, FoldSort] = {}
+        self._stand_ins: dict[int, int] = {}  # the sibling that is shown in the place of a branch
+        self._times: Counter[int] = Counter()
+        large_ns = max(DOUBT_NS, (request.end_ns - request.start_ns) // 4)
+        self._failures: dict[tuple[str, ...], int] = {}
+        for index, each in enumerate(messages):
+            if each.fate in BAD_FATES:
+                self._failures.setdefault(_likeness(each), index)
+        self._asked = {self._first, next(i for i, each in enumerate(messages) if each.hop.id == request.asked)}
+        self._large = {index for index, each in enumerate(messages) if each.path_ns >= large_ns}
+        self._needed = self._asked | self._large | set(self._failures.values())
+        self._leads_to_needed = set(self._needed)
+        for index in reversed(range(len(messages))):
+            if index in self._leads_to_needed:
+                self._leads_to_needed.add(self._parents[index])
+
+    def _shown(self) -> list[int]:
+        return [index for index in range(len(self._messages)) if index not in self._hidden]
+
+    def ticks(self, *, only_causes: bool = False) -> None:
+        rows = {id(row.hop): row for row in rows_of(self._messages[0].hop, self._request.subject.hop.id)}
+        for index, message in enumerate(self._messages[: self._first if only_causes else None]):
+            if id(message.hop) in rows:
+                self._times[index] += rows[id(message.hop)].times - 1
+            elif index not in self._hidden and (index < self._first or index not in self._needed):
+                self._hidden[index] = "causes" if index < self._first and not message.hop.is_timer else "ticks"
+
+    def inner(self) -> None:
+        wanted = self._request.subject.hop.wire
+        for index in self._shown():
+            message = self._messages[index]
+            if message.is_inner and index > self._first and index not in self._needed and message.hop.wire != wanted:
+                self._hidden[index] = "inner"
+                if message.fate in BAD_FATES:
+                    self._times[self._failures[_likeness(message)]] += 1
+
+    def alike(self) -> None:
+        groups: dict[tuple[object, ...], list[int]] = {}
+        above = self._rows_above()
+        for index in self._shown():
+            groups.setdefault((above[index], *_likeness(self._messages[index])), []).append(index)
+        for group in groups.values():
+            sample = self._messages[group[0]]
+            cause = self._messages[self._parents[group[0]]].hop
+            is_attempt = sample.hop.wire == cause.wire and sample.hop.encoded_body() == cause.encoded_body()
+            is_counted = sample.error in ROUTINE_ERRORS or (sample.fate in BAD_FATES and not is_attempt)
+            if len(group) < (2 if is_counted else ALIKE_MIN):
+                continue
+            kept = max(group, key=lambda index: self._messages[index].path_ns)
+            if sample.fate in BAD_FATES and group[0] not in self._asked | self._large:
+                self._leads_to_needed.discard(group[0])  # `kept` shows this failure
+                self._needed.add(kept)
+            others = [index for index in group if index != kept and index not in self._leads_to_needed]
+            is_outlier = sum(self._messages[index].path_ns for index in others) < self._messages[kept].path_ns
+            if is_outlier and not is_counted and others:  # the slow branch keeps a row of its own
+                kept = others.pop(0)
+            self._stand_ins |= dict.fromkeys(others, kept)
+            self._times[kept] += len(others)
+        for index, parent in enumerate(self._parents):
+            if parent in self._stand_ins:
+                self._stand_ins[index] = self._stand_ins[parent]
+                message = self._messages[index]
+                if message.fate in BAD_FATES and self._failures[_likeness(message)] != index:
+                    self._times[self._failures[_likeness(message)]] += index not in self._hidden
+            if index in self._stand_ins:
+                self._hidden.setdefault(index, "alike")
+
+    def causes(self) -> None:
+        for index in [index for index in self._shown() if index < self._first][1:-CAUSES_MAX]:
+            self._hidden[index] = "causes"
+
+    def overflow(self, rows_max: int) -> None:
+        own_ns = Counter({index: each.path_ns for index, each in enumerate(self._messages)})
+        for index, parent in enumerate(self._parents):
+            own_ns[parent] -= self._messages[index].path_ns
+        musts = {*self._asked, max(range(len(self._messages)), key=own_ns.__getitem__)}
+
+        def rank(index: int) -> tuple[bool, bool, bool, int, int]:
+            message = self._messages[index]
+            is_failure = index in self._needed and message.fate in BAD_FATES
+            return index in musts, is_failure, index in self._leads_to_needed, message.path_ns, -message.depth
+
+        room = rows_max
+        for index in sorted(self._shown(), key=rank, reverse=True):
+            if room <= 0 and index not in musts:
+                self._hidden[index] = "more"
+            room -= 2 if self._messages[index].note and self._messages[index].error not in ROUTINE_ERRORS else 1
+
+    def _rows_above(self) -> list[int]:
+        """Return the nearest shown cause of each message, or -1."""
+        above: list[int] = []
+        for parent in self._parents:
+            above.append(above[parent] if parent in self._hidden else parent)
+        return above
+
+    def waterfall(self) -> Waterfall:
+        above = self._rows_above()
+        rows: dict[int, WaterfallRow] = {}
+        for index in self._shown():
+            depth = rows[above[index]].depth + 1 if above[index] in rows else 0
+            rows[index] = WaterfallRow(self._messages[index], depth, 1 + self._times[index])
+        by_id: dict[int, WaterfallRow] = {}
+        for index, message in enumerate(self._messages):
+            hosts = (index, self._stand_ins.get(index), above[index], *self._asked)
+            row = next(rows[host] for host in hosts if host in rows)
+            if row.message is not message:
+                row.folded.append(message)
+            if message.path_ns:
+                by_id[message.hop.id] = row
+        for part in self._request.parts:
+            by_id[part.row].parts.append(part)
+        return Waterfall(list(rows.values()), dict(Counter(self._hidden.values())))
+
+
+def _likeness(message: TracedMessage) -> tuple[str, ...]:
+    """Return what alike messages share. Their numbers may differ: replicas, ids, and the values in an error."""
+    node = message.hop.target.partition(":")[0].partition("/")[0]
+    note = ROUTINE_ERRORS.get(message.error) or message.note.replace(message.hop.target, "")
+    return message.hop.wire, _NUMBER.sub("", node), message.fate, _NUMBER.sub("", note)

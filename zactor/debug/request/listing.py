@@ -1,0 +1,258 @@
+"""Lists the requests of a run with their times and outcomes, from the scans of its recordings.
+
+A run may have millions of messages, so no entry is decoded here. The times are those that `read_request` finds, except
+for an answer's way back to an asker in another process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any
+
+from zactor.clocks.hlc import WALL_MASK
+from zactor.debug.blame import ROUTINE_ERRORS, is_in_hook, is_refusal
+from zactor.debug.envelopes import form_of
+from zactor.debug.formatting import error_in, short_name, unwrap, wire_of
+from zactor.debug.plain import decoded
+from zactor.debug.request.fates import CANCELLATIONS
+from zactor.debug.request.model import ListedRequest, RequestKind
+from zactor.debug.request.processes import ends_of
+from zactor.debug.request.reading import running_at_end
+from zactor.debug.runlog import own_events
+from zactor.debug.trace import Traces
+from zactor.debug.where import WhereCondition
+from zactor.errors import UserError
+from zactor.message import BUILT_IN, SEQUENCE_BITS, parse_id
+from zactor.recording.file import OLDEST_FORMAT
+from zactor.recording.scan import (
+    ANSWER,
+    ASK,
+    AWAITS,
+    FAILED,
+    FAR,
+    LEFT,
+    LOST,
+    MESSAGE,
+    RETURNED,
+    TIMER,
+    WORKED,
+    RecordingScan,
+)
+
+OVERDUE_NS = 10**9
+"""A request that has had no answer for so long counts for `failed_ones`. A younger one is merely in flight."""
+
+_Row = tuple[int, ...]
+"""The fields of a `MessageRow`, as a tuple for speed."""
+
+
+def requests_in(traces: Traces, name: str = "", conditions: Sequence[WhereCondition] = ()) -> list[ListedRequest]:
+    """Return the requests that came from outside, oldest first. With `name`, return all such messages of any sender."""
+    failed, troubled = _logged_failures(traces)
+    found: list[ListedRequest] = []
+    told: dict[int, ListedRequest] = {}
+    for scan in _scans(traces):
+        for row, its_name in scan.chosen(name, conditions):
+            request = scan.listed(row, its_name)
+            if request is None:
+                continue
+            found.append(request)
+            if request.id in failed:
+                request.outcome = "failed"
+            request.has_failure = request.id in troubled
+            if not row[-1] & ASK or (scan.balancers and scan.is_job(row)):
+                told[request.id] = request
+    if told:
+        _add_effects(traces, told, failed)
+    return sorted(found, key=lambda request: request.start_ns)
+
+
+def kinds_of(requests: Iterable[ListedRequest]) -> list[RequestKind]:
+    """Return the figures for each name and node, the most frequent first. Replicas count as one node."""
+    groups: dict[tuple[str, str], list[ListedRequest]] = {}
+    for request in requests:
+        groups.setdefault((request.name, request.node.partition("/")[0]), []).append(request)
+    kinds = []
+    for (name, node), group in groups.items():
+        group.sort(key=lambda request: request.span_ns)
+        outcomes = [request.outcome for request in group]
+        median, p99 = (group[(len(group) * percent - 1) // 100].span_ns for percent in (50, 99))
+        counts = outcomes.count("failed"), outcomes.count("refused"), outcomes.count("unanswered")
+        kinds.append(RequestKind(name, node, len(group), median, p99, *counts, group[-1]))
+    return sorted(kinds, key=lambda kind: (-kind.count, kind.name, kind.node))
+
+
+def failed_ones(requests: list[ListedRequest]) -> list[ListedRequest]:
+    """Return the requests that failed or are overdue; else those that hid a failure; else the refused ones."""
+    tests: list[Callable[[ListedRequest], bool]] = [
+        lambda each: each.outcome == "failed" or (each.outcome == "unanswered" and each.span_ns > OVERDUE_NS),
+        lambda each: each.has_failure,
+        lambda each: each.outcome == "refused",
+    ]
+    return next(filter(None, (list(filter(test, requests)) for test in tests)), [])
+
+
+def _logged_failures(traces: Traces) -> tuple[set[int], set[int]]:
+    """Return the messages whose handlers have raised, and the causes and roots of these."""
+    failed = set()
+    troubled = set()
+    for path in traces.folder.glob("*.jsonl"):
+        for event in own_events(path.read_bytes(), "handler_failed"):
+            with contextlib.suppress(UserError, KeyError, TypeError):  # no message was being handled
+                if not is_in_hook(event):
+                    failed.add(parse_id(event["message_id"]))
+                    troubled.add(parse_id(event["root_id"]))
+                    troubled.add(parse_id(event["cause"]))
+    return failed, troubled
+
+
+def _scans(traces: Traces) -> Iterator[_TimedScan]:
+    for path in traces.recordings_of():
+        with contextlib.suppress(UserError):  # `Traces.problems` has it
+            scan = RecordingScan(path)
+            if scan.turns:
+                yield _TimedScan(traces, scan)
+
+
+def _add_effects(traces: Traces, told: dict[int, ListedRequest], failed: set[int]) -> None:
+    """Let each tell last until its last effect has ended, and fail with any of its effects that nobody awaits."""
+    effects: dict[int, list[tuple[_TimedScan, _Row]]] = {}
+    for scan in _scans(traces):
+        for row in scan.effects():
+            effects.setdefault(row[1], []).append((scan, row))
+    for request in told.values():
+        waiting = effects.pop(request.id, [])
+        for scan, row in waiting:
+            if (effect := scan.listed(row, "")) is None:
+                continue
+            waiting += effects.pop(effect.id, ())
+            request.span_ns = max(request.span_ns, effect.start_ns + effect.span_ns - request.start_ns)
+            has_failed = effect.id in failed or effect.outcome == "failed"
+            request.has_failure |= has_failed
+            if has_failed and not row[-1] & ASK:
+                request.outcome = "failed"
+            elif effect.outcome == "unanswered" and request.outcome == "ok":
+                request.outcome = "unanswered"
+
+
+class _TimedScan:
+    """The messages that one process got, with their ends."""
+
+    def __init__(self, traces: Traces, scan: RecordingScan) -> None:
+        self._traces = traces
+        self._scan = scan
+        turns = memoryview(scan.turns).cast("Q")
+        self._sequences, self._stamps, self._times = (turns[column::3] for column in range(3))
+        self._answers: dict[int, _Row] = {}
+        self._worked: dict[int, int] = {}
+        self._open: set[int] = set()
+        self._returned: set[int] = set()
+        self.balancers = {index for index, name in enumerate(scan.names) if traces.contents.is_balancer(name)}
+        self._has_ends = False
+        is_newest = scan.head.incarnation == traces.times.last_incarnation(scan.head.process)
+        self._is_running = is_newest and (traces.is_running or traces.trial is not None)
+        self._last_ns = self._times[-1]
+        if is_newest and traces.is_running:
+            self._last_ns += max(0, time.time_ns() - self._stamps[-1])
+        elif traces.trial is None:
+            later = (end.at_ns - self._stamps[-1] for end in ends_of(traces, scan.head.process))
+            self._last_ns += min((each for each in later if each >= 0), default=0)
+
+    def chosen(self, name: str, conditions: Sequence[WhereCondition]) -> Iterator[tuple[_Row, str]]:
+        """Yield the messages from outside, or those of a name, each with its name. Attempts are left out."""
+        scan = self._scan
+        contents = self._traces.contents
+        names = scan.names
+        shorts = [short_name(each) for each in names]
+        envelopes = {index for index, each in enumerate(names) if form_of(wire_of(each)).message}
+        if name:
+            senders = {index for index, each in enumerate(names) if not contents.is_balancer(each)}
+            kinds = envelopes | {index for index, each in enumerate(names) if contents.may_show(each, name)}
+        else:
+            senders = {index for index, each in enumerate(names) if each[:1] == "@" and each[:8] != "@viewer-"}
+            kinds = envelopes | {index for index, each in enumerate(names) if not each.startswith(BUILT_IN)}
+        for row in MESSAGE.iter_unpack(scan.came) if senders and kinds else ():
+            _, _, _, _, _, body, sender, target, kind, _ = row
+            if kind not in kinds or sender not in senders:
+                continue
+            inner = unwrap(names[kind], scan.body(body)) if kind in envelopes else None
+            if name and (conditions or shorts[kind] != name):
+                wire, content = (inner.wire + inner.mark, inner.body) if inner else (names[kind], scan.body(body))
+                shown = contents.named_values(name, wire, content, (names[target], names[sender]))
+                if not any(all(each.holds(values) for each in conditions) for values in shown):
+                    continue
+            yield row, short_name(inner.wire) if inner else shorts[kind]
+
+    def is_job(self, row: _Row) -> bool:
+        """Return whether a balancer has accepted a listed message at once, so that nobody waits for the work."""
+        number, _, _, _, handled_ns, _, _, target, _, _ = row
+        _, answered_ns, _, flags = self._answers.get(number, (0, 0, 0, FAILED))
+        return target in self.balancers and answered_ns == handled_ns and not flags & FAILED
+
+    def effects(self) -> Iterator[_Row]:
+        """Yield the messages that count for the time of a tell that has caused them."""
+        names = self._scan.names
+        is_inner: dict[tuple[int, int, int], bool] = {}
+        for row in MESSAGE.iter_unpack(self._scan.came):
+            _, cause, _, _, _, _, sender, target, kind, flags = row
+            if (sender, target, kind) not in is_inner:
+                is_inner[sender, target, kind] = self._traces.contents.is_inner(
+                    names[sender], names[target], names[kind]
+                )
+            if cause and not flags & TIMER and not is_inner[sender, target, kind]:
+                yield row
+
+    def _read_ends(self) -> None:
+        self._has_ends = True
+        for row in ANSWER.iter_unpack(self._scan.answers):
+            number, at_ns, _, flags = row
+            if flags == AWAITS:
+                self._open.add(number)
+            elif flags in (WORKED, RETURNED):
+                self._worked[number] = at_ns
+                if flags == RETURNED:
+                    self._open.discard(number)
+                    self._returned.add(number)
+            elif flags & (FAR | LEFT) != FAR:
+                self._answers[number] = row
+        with contextlib.suppress(LookupError, UserError):
+            if (running := running_at_end(self._scan.path, self._traces.contents)) is not None:
+                self._open.update(each.id for each in running.messages)
+
+    def listed(self, row: _Row, name: str) -> ListedRequest | None:
+        """Return a message as a request, or None if it was only redirected or taken back."""
+        if not self._has_ends:
+            self._read_ends()
+        number, _, stamp, came_ns, handled_ns, _, _, target, _, flags = row
+        start_ns = came_ns or handled_ns or self._times[0]
+        if not flags & (FAR | TIMER) and number >> SEQUENCE_BITS == self._sequences[0] >> SEQUENCE_BITS:
+            start_ns = self._times[max(0, bisect_left(self._sequences, number) - 1)]
+        turn = max(0, bisect_right(self._times, handled_ns or start_ns) - 1)
+        offset_ns = self._stamps[turn] - self._times[turn]
+        if (trial := self._traces.trial) is not None:
+            offset_ns = trial.wall_ns + trial.true_ns(self._scan.head.process, start_ns) - start_ns
+        elif stamp:
+            start_ns = min(start_ns, (stamp & WALL_MASK) - offset_ns)
+        outcome: Any = "ok"
+        end_ns = self._worked.get(number, handled_ns)
+        if (answer := self._answers.get(number)) is not None:
+            _, end_ns, body, its_flags = answer
+            if its_flags & FAILED:
+                error, _ = error_in(decoded(self._scan.body(body))) or ("", "")
+                if error in ROUTINE_ERRORS or error in CANCELLATIONS:
+                    return None
+                outcome = "refused" if is_refusal(error) else "failed"
+        elif flags & LOST:
+            outcome = "failed"
+        elif number in self._open or not handled_ns:
+            outcome = "unanswered" if self._is_running else "failed"
+            end_ns = self._last_ns
+        elif flags & ASK and flags & FAR:  # it was cancelled at its deadline, or a `Later` has it
+            outcome = "failed" if number in self._returned else "unanswered"
+            if outcome == "unanswered" and self._scan.head.format != OLDEST_FORMAT:
+                end_ns = self._last_ns
+        node = self._scan.names[target]
+        return ListedRequest(number, name, node, start_ns + offset_ns, max(0, end_ns - start_ns), outcome)

@@ -1,0 +1,182 @@
+"""The plain structs that describe a request. No tool needs more than these, and these functions:
+
+| question | function | result |
+| --- | --- | --- |
+| What happened to this message, and where did its time go? | `reading.read_request` | `TracedRequest` |
+| How is that said? | `sentences.outcome_of`, `reason_text`, `note_of` | texts |
+| Which rows fit a screen? | `folding.folded` | `Waterfall` |
+| Which requests does a run have? | `listing.requests_in`, `kinds_of` | `ListedRequest`, `RequestKind` |
+| Which handler ran when a process died, or blocks it now? | `reading.running_at_end` | `RunningHandler` |
+
+Times are nanoseconds since 1970, on one axis for all processes. Texts have their secrets masked, but are neither cut to
+a width nor escaped.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, TypeAlias
+
+import msgspec
+
+from zactor.debug.hops import Hop
+from zactor.debug.runlog import Event
+
+Fate: TypeAlias = Literal[
+    "answered", "handled", "refused", "failed", "cancelled", "lost", "waiting", "running", "crashed", "unknown"
+]
+"""How a message has ended. A tell is `handled` where an ask is `answered`. A redirection is an answer."""
+
+BAD_FATES = ("failed", "lost", "crashed")
+OPEN_FATES = ("waiting", "running")
+
+PartSort: TypeAlias = Literal[
+    "way", "mailbox", "busy", "stalled", "queue", "code", "thread", "io", "sleep", "sync", "unknown"
+]
+"""Where time went. `busy` is a wait behind another actor of the same process, and `queue` is that of a balancer. A
+`stalled` process ran no actor at all.
+"""
+
+
+class NamedMessage(msgspec.Struct, frozen=True):
+    """A message at its handler, which may be of another request. `place` is `shop.py:60`, or "" for zactor's code."""
+
+    id: int
+    name: str
+    text: str
+    sender: str
+    node: str
+    place: str
+
+
+class PathPart(msgspec.Struct):
+    """A stretch of the critical path, spent at `node`, and drawn in the row of the message with the id `row`.
+
+    For `mailbox` and `busy`, `message` is the one that was in the way. Otherwise it is the one that was being served.
+    """
+
+    sort: PartSort
+    start_ns: int
+    end_ns: int
+    row: int
+    node: str
+    message: NamedMessage | None = None
+    detail: str = ""
+    """Words for people, such as a function's name, or why the time is unknown."""
+    line: str = ""
+    """The user's line that began a wait."""
+    is_unread: bool = False
+    """Whether there is a `message`, but the records that were read lack it."""
+
+
+class DelayReason(msgspec.Struct):
+    """The sum of alike parts of a path. `part` is the longest, and `count` the number of their different messages."""
+
+    span_ns: int
+    part: PathPart
+    count: int = 1
+    sender: str = ""
+    """The sender of most of these messages, if there is one."""
+    because: DelayReason | None = None
+    """For a wait behind a message: what that message has spent most of this time on."""
+
+
+class TracedMessage(msgspec.Struct):
+    """A message of a request. `hop` has its ids, names and body, and its effects."""
+
+    hop: Hop
+    depth: int
+    fate: Fate
+    note: str = ""
+    """The error, or other words that explain the fate."""
+    answer: str | None = None
+    error: str = ""
+    """The wire name of the error that the asker got."""
+    start_ns: int | None = None
+    end_ns: int | None = None
+    place: str = ""
+    is_inner: bool = False
+    """Whether the message goes from one part of a shipped system to another."""
+    path_ns: int = 0
+    """The time of the critical path in this message and its effects."""
+
+
+class TracedRequest(msgspec.Struct):
+    """A message with its causes and effects. An ask lasts until its answer, and a tell until its last effect ends."""
+
+    messages: list[TracedMessage]
+    """Each message stands before its effects. The causes of `subject` come first."""
+    subject: TracedMessage
+    """The message that was asked for. For a balancer's attempt, the request that the balancer got."""
+    asked: int
+    start_ns: int
+    end_ns: int
+    parts: list[PathPart]
+    """The critical path, without gaps from `start_ns` to `end_ns`."""
+    reasons: list[DelayReason]
+    """The largest comes first."""
+    events: list[Event]
+    """The warnings and errors that were logged for the messages."""
+    is_exact: bool = True
+    """False if the recordings lack the request's end, so that it may have taken longer."""
+
+    def assert_invariants(self) -> None:
+        """Assert that the parts add up."""
+        starts = [*(part.start_ns for part in self.parts), self.end_ns]
+        assert starts == [self.start_ns, *(part.end_ns for part in self.parts)], "each part begins where one ends"
+
+
+FoldSort: TypeAlias = Literal["inner", "ticks", "alike", "causes", "more"]
+"""Why messages have no row. `more` means that the screen is full."""
+
+
+class WaterfallRow(msgspec.Struct):
+    """A shown message, with the `folded` messages that it stands for, and with the parts of them all."""
+
+    message: TracedMessage
+    depth: int
+    times: int = 1
+    """The number of ticks, alike branches or alike failures of which this is one."""
+    folded: list[TracedMessage] = []
+    parts: list[PathPart] = []
+
+
+class Waterfall(msgspec.Struct):
+    """The rows of a request, and how many messages were folded for each reason."""
+
+    rows: list[WaterfallRow]
+    folds: dict[FoldSort, int]
+
+
+class ListedRequest(msgspec.Struct, gc=False):
+    """A request in the list of a run. `read_request` tells the exact fate of one that is `unanswered`."""
+
+    id: int
+    name: str
+    node: str
+    start_ns: int
+    span_ns: int
+    outcome: Literal["ok", "refused", "failed", "unanswered"]
+    has_failure: bool = False
+    """Whether a handler has failed for this request, even if a further attempt succeeded."""
+
+
+class RequestKind(msgspec.Struct):
+    """The figures of all requests of one name to one node."""
+
+    name: str
+    node: str
+    count: int
+    median_ns: int
+    p99_ns: int
+    failed: int
+    refused: int
+    unanswered: int
+    slowest: ListedRequest
+
+
+class RunningHandler(msgspec.Struct):
+    """The turn in which a recording ends. One of `messages` was running; `on_start` and `on_stop` have none."""
+
+    actor: str
+    since_ns: int
+    messages: list[NamedMessage]

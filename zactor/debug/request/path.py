@@ -1,0 +1,326 @@
+"""Finds the critical path of a request: walks back from its end, and asks again and again what woke a turn.
+
+Following the causes of messages would fail at each batch: of 30 puts to Raft, only one is the cause of their common
+`AppendEntries`. So where a handler was woken by something that is not its own, the walk follows that input through
+other requests. It does so only back to the handler's last own turn, since the handler was not yet waiting before.
+
+`delays.py` explains `now_ns` and `floor_ns`. Begin with `served`.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+
+from zactor.debug.envelopes import form_of
+from zactor.debug.formatting import short_name, wire_of
+from zactor.debug.request.delays import DOUBT_NS, OLDER, PathParts
+from zactor.debug.request.model import PartSort
+from zactor.debug.request.processes import Located, RequestProcesses
+from zactor.debug.request.turns import ASK, UNNAMED, ProcessTurns, SeenMessage, SeenWait, TimedTurn
+from zactor.kernel.timeline import CALL, CAPACITY, FILE, ITEMS, READER, SLEEP, SYNC, THREAD
+
+DEPTH_MAX = 80
+"""The most asks that are followed within each other. A chain has at most 64, and Python's stack is limited."""
+
+_SORTS: dict[int, PartSort] = {SLEEP: "sleep", THREAD: "thread", CALL: "io", FILE: "io", SYNC: "sync"}
+
+_FOREVER_NS = 1 << 63
+
+
+class CriticalPath(PathParts):
+    """The walk for one request. `rows` gives the row for the id of each of its messages and attempts."""
+
+    def __init__(self, processes: RequestProcesses, end_ns: int, row: int, rows: Mapping[int, int]) -> None:
+        super().__init__(processes, end_ns, row)
+        self._rows = rows
+        self._depth = 0
+
+    @contextmanager
+    def _in_row(self, number: int) -> Iterator[None]:
+        before = self.row
+        self.row = self._rows.get(number, before)
+        self._depth += 1
+        yield
+        self._depth -= 1
+        self.row = before
+
+    # --- a message, from its sender's turn to its end
+    def served(self, got: Located, floor_ns: int, last: TimedTurn | None) -> None:
+        """Explain a message since it left its sender. `last` is the turn that has ended it by now, if any."""
+        with self._in_row(got.message.id):
+            self.handled(got, floor_ns, last)
+            self._arrival(got, floor_ns)
+
+    def _arrival(self, got: Located, floor_ns: int) -> None:
+        turns, message = got
+        origin = self._processes.origin(got)
+        source = origin.turns.sender_of(message.id) if origin else None
+        if message.timer is not None:
+            return
+        if message.frame_ns is None:
+            self.mailbox(got, max(floor_ns, source.end_ns if source else 0))
+            return
+        self.mailbox(got, max(floor_ns, message.frame_ns))
+        if origin is None or origin.message.frame_ns is None:
+            self.unheard(turns, floor_ns, message.target)
+            self.gap(floor_ns, message.target, "before it arrived; the sender is not recorded, and has its own clock")
+            return
+        self._flight(origin.turns, turns, max(floor_ns, origin.message.frame_ns), message.target)
+        if source is not None and not message.is_attempt:
+            self._outbox(origin.turns, source, floor_ns, message.target, turns)
+
+    def _flight(self, sender: ProcessTurns, receiver: ProcessTurns, left_ns: int, node: str) -> None:
+        self.unheard(receiver, left_ns, node)
+        if not (sender.has_times and receiver.has_times):
+            self.gap(left_ns, node, OLDER)
+        elif not self._processes.share_time(sender, receiver):
+            self.gap(left_ns, node, "the way, or the clocks of the hosts differ")
+        self.add(left_ns, "way", node)
+
+    def _outbox(self, turns: ProcessTurns, source: TimedTurn, floor_ns: int, node: str, peer: ProcessTurns) -> None:
+        """Explain the time from a turn to its frame, which leaves when the pass ends, if the connection is ready."""
+        count = bisect_left(turns.pass_ends, source.end_ns)
+        if count < len(turns.pass_ends):
+            ready_ns = max(floor_ns, turns.pass_ends[count])
+            self.unheard(peer, ready_ns, node)
+            self.add(ready_ns, "way", node, detail="until the connection was ready")
+        self.work(turns, max(floor_ns, source.end_ns), source.actor)
+
+    def asked(self, turns: ProcessTurns, ask: SeenMessage, floor_ns: int) -> None:
+        """Explain the time since a process has sent a message, whether it was answered, is open, or never arrived."""
+        if self.now_ns <= floor_ns or self._depth > DEPTH_MAX:
+            return
+        with self._in_row(ask.id):
+            if ask.is_routed:
+                self._routed(turns, ask, floor_ns)
+                return
+            got = self._processes.received(ask.id, ask.target, ask.peer)
+            if got is None:
+                self._unarrived(ask, floor_ns)
+                return
+            answer = got.turns.answer_to(got.message)
+            last = answer.turn if answer and answer.turn and answer.turn.at_ns <= self.now_ns else None
+            wait = turns.waits.get(ask.id)
+            heard_ns = wait.answer.frame_ns if wait and wait.answer else None
+            if answer and answer.frame_ns is not None and answer.frame_ns <= self.now_ns:
+                if heard_ns is None:
+                    self.gap(max(floor_ns, answer.frame_ns), ask.sender, f"the answer of {ask.target} did not arrive")
+                self.work(turns, max(floor_ns, heard_ns or self.now_ns), ask.sender)
+                self._flight(got.turns, turns, max(floor_ns, answer.frame_ns), ask.sender)
+                if last is not None:
+                    self._outbox(got.turns, last, floor_ns, ask.sender, turns)
+            elif last is not None:
+                self.work(got.turns, max(floor_ns, last.end_ns), ask.target if ask.peer else ask.sender)
+            elif answer is None and got.turns.now_ns < self.now_ns:
+                self.after_end(got.turns, floor_ns, ask.target)
+            self.served(got, floor_ns, last)
+
+    def _routed(self, turns: ProcessTurns, ask: SeenMessage, floor_ns: int) -> None:
+        for wait in reversed(turns.waits_of[ask.id]):
+            if wait.ask is not None:
+                if wait.answer and wait.answer.error and wait.answer.frame_ns:
+                    self.add(
+                        max(floor_ns, wait.answer.frame_ns), "way", ask.target, None, "until its shard had a leader"
+                    )
+                self.asked(turns, wait.ask, max(floor_ns, wait.ask.frame_ns or 0))
+        self.gap(floor_ns, ask.target, "before it was sent to its shard")
+
+    def after_end(self, turns: ProcessTurns, floor_ns: int, node: str) -> None:
+        """Explain the time after the end of a process, or of its recording."""
+        end = self._processes.end_of(turns)
+        if end is None:
+            self.add(max(floor_ns, turns.now_ns), "unknown", node, detail="its recording lacks this time")
+        elif not end.is_running:
+            self.add(max(floor_ns, end.at_ns), "way" if end.crash else "unknown", node, None, "its process had ended")
+
+    def _unarrived(self, ask: SeenMessage, floor_ns: int) -> None:
+        turns = self._processes.last_turns_at(ask.target, self.now_ns)
+        if turns is not None:
+            self.after_end(turns, floor_ns, ask.target)
+            if turns.running is not None:
+                self.work(turns, max(floor_ns, turns.now_ns), ask.target)
+        why = "no recording shows that it arrived" if ask.peer else "the connection was not open"
+        self.add(floor_ns, "unknown", ask.target, detail=why)
+
+    # --- a handler, from its first turn to its end
+    def handled(self, got: Located, floor_ns: int, turn: TimedTurn | None) -> None:
+        """Explain the time since a handler began. `turn` is its turn at this time, or None if the handler waits."""
+        turns, message = got
+        first = message.began
+        if first is None:
+            return
+        floor_ns = max(floor_ns, first.at_ns)
+        if message.is_attempt:
+            self._entity(got, floor_ns)
+            return
+        number = (message.batch or message).id
+        waits = [each for each in turns.waits_of[number] if each.began and each.began.actor == message.target]
+        own_turns = sorted({first, *filter(None, (each.settled for each in waits))}, key=lambda each: each.index)
+        while self.now_ns > floor_ns:
+            if turn is not None:
+                self.work(turns, max(floor_ns, turn.at_ns), message.target, message)
+                if self.now_ns <= floor_ns:
+                    break
+            while len(own_turns) > 1 and (
+                own_turns[-1].index >= turn.index if turn else own_turns[-1].at_ns >= self.now_ns
+            ):
+                own_turns.pop()
+            before = own_turns[-1]
+            since_ns = max(floor_ns, before.end_ns)
+            wait = self._awaited(got, waits, turn) if turn or before.end_ns < self.now_ns else None
+            if wait is not None and wait.began is not None:
+                self._wait(turns, wait, floor_ns, message, is_over=turn is not None and wait.settled is turn)
+                turn = wait.began
+                continue
+            if self._processes.traces.contents.is_balancer(message.target) and turns.has_times:
+                self.add(since_ns, "queue", message.target)
+            elif turn is not None:
+                self._chase(turns, turn, since_ns, message)
+            self.gap(since_ns, message.target, "it had the message, and had not answered" if turns.has_times else OLDER)
+            turn = before
+
+    def _awaited(self, got: Located, waits: list[SeenWait], turn: TimedTurn | None) -> SeenWait | None:
+        """Return the handler's own wait that has woken a turn, or else the one that it had open, or None."""
+        number = (got.message.batch or got.message).id
+        is_balancer = self._processes.traces.contents.is_balancer(got.message.target)
+        if turn is not None:
+            results = [each for each in turn.inputs if isinstance(each, SeenWait)]
+            own = [each for each in results if each.owner == number and each.began and each.began.index < turn.index]
+            if own and not (is_balancer and own[-1].sort != ASK):
+                return own[-1]
+            is_timeout = all(isinstance(each, SeenMessage) and each.timer for each in turn.inputs)
+            if not (is_timeout or is_balancer or got.message.is_cancelled or got.message.is_abandoned):
+                return None
+        begun = [each for each in waits if each.began and each.began.at_ns < self.now_ns]
+        unsettled = [each for each in begun if each.settled is None or each.settled.at_ns >= self.now_ns]
+        if is_balancer:  # the first attempt is the reason for all others
+            return next((each for each in unsettled if each.sort == ASK), None)
+        return max(unsettled, key=_urgency, default=None)
+
+    def _wait(
+        self, turns: ProcessTurns, wait: SeenWait, floor_ns: int, owner: SeenMessage | None, *, is_over: bool
+    ) -> None:
+        """Explain a wait, back to the end of the turn that began it."""
+        turn = wait.began or wait.settled
+        assert turn is not None
+        node = turn.actor
+        floor_ns = max(floor_ns, wait.began.end_ns if wait.began else turns.turns[0].at_ns)
+        stream = turns.waits.get(wait.detail) if wait.sort == ITEMS else None
+        if (ask := (stream or wait).ask) is not None:
+            self.asked(turns, ask, floor_ns)
+        elif not turns.has_times:
+            self.gap(floor_ns, node, OLDER)
+        elif wait.sort == CAPACITY:
+            self.add(floor_ns, "mailbox", wait.detail, None, "for room in its full mailbox or connection")
+        elif wait.sort == READER:
+            self.unheard(turns, floor_ns, node)
+            self.add(floor_ns, "mailbox", node, None, "for the reader of its stream")
+        elif wait.sort in _SORTS:
+            if wait.sort == SLEEP:
+                self.work(turns, max(floor_ns, turn.end_ns + wait.detail), node)
+            elif is_over or turns.running is not None:
+                self.unheard(turns, floor_ns, node, with_stalls=False)
+            function = f"{wait.detail}()" if wait.sort in (THREAD, CALL) else ""
+            self.add(floor_ns, _SORTS[wait.sort], node, owner, function, wait.line)
+        self.gap(floor_ns, node)
+
+    def _chase(self, turns: ProcessTurns, turn: TimedTurn, floor_ns: int, waiter: SeenMessage) -> None:
+        """Follow the inputs that led to a turn, through any request, while `waiter` has waited for that turn."""
+        cause = waiter.id
+        visited = set()
+        while self.now_ns > floor_ns and turn.inputs and turn not in visited:
+            visited.add(turn)
+            woke = _waker(turn, cause, waiter)
+            source: TimedTurn | None
+            if isinstance(woke, SeenWait):
+                if woke.sort == UNNAMED:
+                    return
+                cause = woke.owner
+                self._wait(turns, woke, floor_ns, turns.got.get((cause, turn.actor)), is_over=True)
+                source = woke.began
+            elif woke.timer is not None:
+                cause = woke.cause
+                source = woke.timer.began
+                self._timer(Located(turns, woke), max(floor_ns, source.end_ns if source else 0))
+            elif woke.kind:
+                cause = woke.cause
+                origin = self._processes.origin(Located(turns, woke))
+                if origin is None:
+                    self.mailbox(Located(turns, woke), max(floor_ns, woke.frame_ns or 0))
+                    sort: PartSort = "mailbox" if woke.sender.startswith("@") else "unknown"
+                    self.add(
+                        floor_ns, sort, waiter.target, None, f"until {short_name(woke.kind)} came to {woke.target}"
+                    )
+                    return
+                source = origin.turns.sender_of(woke.id)
+                if source is not None:
+                    with self._in_row(woke.id):
+                        self._arrival(Located(turns, woke), floor_ns)
+                turns = origin.turns
+            else:
+                return
+            if source is None:
+                return
+            turn = source
+            self.work(turns, max(floor_ns, turn.at_ns), turn.actor, turns.got.get((cause, turn.actor)))
+
+    def _timer(self, got: Located, floor_ns: int) -> None:
+        turns, timer = got
+        holder = next((each for each in reversed(turns.holders[timer.target]) if each.ended is timer.began), None)
+        if holder is not None and holder.began is not None:
+            self.mailbox(got, max(floor_ns, holder.began.at_ns))
+        self.unheard(turns, floor_ns, timer.target)
+        if not turns.has_times:
+            self.gap(floor_ns, timer.target, OLDER)
+        self.add(floor_ns, "sleep", timer.entity or timer.target, None, f"until the timer {short_name(timer.kind)}")
+
+    def _entity(self, got: Located, floor_ns: int) -> None:
+        """Explain the time of a message at a shard. The copies of a shard are not recorded, but its entities are."""
+        turns, message = got
+        node = message.entity or message.target
+        visits = [(turn, each) for turn, each in turns.visits[message.entity] if floor_ns <= turn.at_ns < self.now_ns]
+        is_run = not self._processes.traces.contents.has_users_handler(message.target, message.kind)
+        woke: SeenMessage | None = None
+        for turn, visitor in reversed(visits):
+            if visitor is not message and not is_run:
+                continue
+            if not turns.has_times:
+                break
+            self.unheard(turns, turn.end_ns, message.target)
+            if woke is None or woke is message:
+                if is_run and turns.answer_to(message) is None:
+                    self.gap(turn.end_ns, node, "the run has not ended")
+                self.add(turn.end_ns, "sync", node, message, "to store its state")
+            elif woke.timer is None:
+                self.add(turn.end_ns, "mailbox", node, None, f"until {self._processes.named(woke).name} came")
+            elif form_of(wire_of(woke.kind)).origin:
+                self.add(turn.end_ns, "io", node, None, f"until {self._processes.named(woke).text}")
+            else:
+                self.add(turn.end_ns, "sleep", node, None, f"until the timer {short_name(woke.kind)}")
+            self.work(turns, turn.at_ns, message.target, visitor)
+            woke = visitor
+        if self.now_ns - floor_ns > DOUBT_NS:
+            self.unheard(turns, floor_ns, message.target)
+        self.gap(floor_ns, node, "its shard had not begun it" if turns.has_times else OLDER)
+
+
+def _urgency(wait: SeenWait) -> tuple[int, bool, int]:
+    """Rank a handler's open waits: it awaits the newest, and of a fan-out the one that ends last."""
+    return (
+        wait.began.index if wait.began else 0,
+        wait.sort != SLEEP,
+        wait.settled.at_ns if wait.settled else _FOREVER_NS,
+    )
+
+
+def _waker(turn: TimedTurn, cause: int, waiter: SeenMessage) -> SeenMessage | SeenWait:
+    """Return the input of a turn that led to the message `cause`, or else the likeliest. All came before the turn."""
+
+    def rank(each: SeenMessage | SeenWait) -> tuple[bool, bool, bool]:
+        if isinstance(each, SeenWait):
+            return each.owner == cause, False, each.sort != UNNAMED
+        return each.id == cause, each.root == waiter.root, each.timer is None and not each.is_ask
+
+    return max(reversed(turn.inputs), key=rank)

@@ -1,0 +1,253 @@
+"""Joins the turns of all processes around one request: finds both ends of a message, and puts them on one time axis.
+
+The processes of a host share a monotonic clock, so they get one offset, and no jump of a wall clock moves a turn. The
+wall clocks of two hosts may differ. No frame arrives before it leaves, which bounds that difference: see `align`.
+"""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable, Iterator
+from itertools import islice
+from pathlib import Path
+from statistics import median_high
+from typing import NamedTuple
+
+from zactor.debug.dead_letters import ENDINGS, UNCLEAN
+from zactor.debug.formatting import Contents, short_name
+from zactor.debug.hops import Hop, encoded_body, wall_ns_of
+from zactor.debug.request.model import NamedMessage
+from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage
+from zactor.debug.runlog import own_events, time_ns
+from zactor.debug.trace import Traces
+from zactor.kernel.timeline import IN_HANDLER
+from zactor.message import encode
+from zactor.recording.fields import TurnStart
+from zactor.recording.file import HEAD_INCARNATION, HEAD_PROCESS, INPUT, KIND, MAIL, SETTLED, TURN, EntrySearch
+
+SAMPLE = 32
+"""How many entries are read to compare a process's two clocks."""
+
+ROUNDING_NS = 2_000_000
+"""Two readings of one moment may differ by so much, since a stamp is as old as its pass."""
+
+JUMP_NS = 60 * 10**9
+"""Monotonic clocks that differ by more are not the same clock: the host has restarted, or the process has moved."""
+
+
+class Located(NamedTuple):
+    """A message in the process that has seen it."""
+
+    turns: ProcessTurns
+    message: SeenMessage
+
+
+class ProcessEnd(NamedTuple):
+    """The time up to which a process has run. `crash` has the launcher's words if it ended uncleanly."""
+
+    at_ns: int
+    is_running: bool = False
+    crash: str = ""
+
+
+def named_message(contents: Contents, message: SeenMessage) -> NamedMessage:
+    """Return a message's text and the place of its handler."""
+    text = contents.text(message.kind, encoded_body(message.body), (message.target, message.sender))
+    name = text.partition("(")[0] or short_name(message.kind)
+    place = contents.place(message.target, message.kind)
+    return NamedMessage(message.id, name, text, message.sender, message.entity or message.target, place)
+
+
+def wall_offset_ns(file: EntrySearch, place: tuple[int, int]) -> int | None:
+    """Return how far a process's wall clock is ahead of its monotonic clock, near a record."""
+    for count in (0, SAMPLE, SAMPLE**2):
+        near = (entry for _, record in file.sound_after(file.before(place, count)) for entry in record or ())
+        inputs = (entry for entry in islice(near, SAMPLE + count) if entry[KIND] in (MAIL, SETTLED, INPUT))
+        if whens := [TurnStart(*entry[TURN]) for entry in inputs if entry[TURN]]:
+            return median_high(when.stamp - when.now_ns for when in whens[:3])
+    return None
+
+
+class RequestProcesses:
+    """The turns around some `hops`, from `back` records before the first. `shifts` correct the clocks of hosts."""
+
+    def __init__(self, traces: Traces, hops: list[Hop], back: int, shifts: dict[str, int]) -> None:
+        self.traces = traces
+        self.shifts = shifts
+        self.read: dict[Path, ProcessTurns] = {}
+        self.end_of = functools.cache(self._end_of)
+        self.named = functools.cache(functools.partial(named_message, traces.contents))
+        self._back = back
+        self._offsets: dict[str, int] = {}
+        self._compared: set[str] = set()  # the hosts whose clocks are known to fit
+        self._search = functools.cache(self._searched)
+        self._file = functools.cache(EntrySearch)
+        places: dict[Path, list[tuple[int, int]]] = {}
+        for hop in hops:
+            for each in (hop, *hop.tries):
+                for path, place in traces.places.get(each.id, ()):
+                    places.setdefault(path, []).append(place)
+        for path, found in places.items():
+            self._open(path, min(found)).read_to(max(found))
+
+    def _open(self, path: Path, place: tuple[int, int]) -> ProcessTurns:
+        if path not in self.read:
+            file = self._file(path)
+            start = file.after_damage(file.before(place, self._back), place)
+            self.read[path] = ProcessTurns(file, start, self._clock(file, place))
+        return self.read[path]
+
+    def _clock(self, file: EntrySearch, place: tuple[int, int]) -> Callable[[int], int]:
+        process = file.head[HEAD_PROCESS]
+        if (trial := self.traces.trial) is not None:
+            return lambda reading_ns: trial.wall_ns + trial.true_ns(process, reading_ns)
+        host = self.traces.hosts.get(process, "")
+        own_ns = wall_offset_ns(file, place)
+        offset_ns = self._offsets.get(host, 0) if own_ns is None else self._offsets.setdefault(host, own_ns)
+        if host and own_ns is not None and abs(own_ns - offset_ns) > JUMP_NS:
+            offset_ns = own_ns
+        return (offset_ns + self.shifts.get(host, 0)).__add__
+
+    # --- clocks
+    def align(self) -> bool:
+        """Shift each host whose frames seem to arrive before they leave. Return whether all must be read again."""
+        quickest: dict[tuple[str, str], int] = {}
+        for sender in self.read.values():
+            for receiver in self.read.values():
+                way = self._host(sender), self._host(receiver)
+                for flight_ns in _flights(sender, receiver) if way[0] != way[1] else ():
+                    quickest[way] = min(flight_ns, quickest.get(way, flight_ns))
+        hosts = list(dict.fromkeys(map(self._host, self.read.values())))
+        moves = dict.fromkeys(hosts[:1], 0)
+        self._compared = set(moves)
+        for known in (order := hosts[:1]):
+            for host in hosts:
+                there = quickest.get((known, host))
+                back = quickest.get((host, known))
+                if host in moves or (there is None and back is None):
+                    continue
+                low = None if there is None else moves[known] - there
+                high = None if back is None else moves[known] + back
+                bounds = [each for each in (low, high) if each is not None]
+                fits = (low or 0) <= 0 <= (high or 0)
+                moves[host] = 0 if fits else sum(bounds) // len(bounds)
+                if len(bounds) == 2 and abs(self.shifts.get(host, 0)) <= ROUNDING_NS:
+                    self._compared.add(host)
+                order.append(host)
+        self.shifts = {host: self.shifts.get(host, 0) + move_ns for host, move_ns in moves.items()}
+        return any(moves.values())
+
+    def share_time(self, one: ProcessTurns, other: ProcessTurns) -> bool:
+        """Return whether the time from one process to another can be trusted."""
+        hosts = {self._host(one), self._host(other)}
+        return len(hosts) == 1 or hosts <= self._compared
+
+    def _host(self, turns: ProcessTurns) -> str:
+        return "" if self.traces.trial else self.traces.hosts.get(turns.process, "")
+
+    # --- the two ends of a message
+    def received(self, number: int, target: str, process: str = "") -> Located | None:
+        """Return a message at its receiver, read up to its end. Give the `process` for another request's message."""
+        if process and not any((number, target) in turns.got for turns in self.read.values()):
+            self._search(process, number)
+        for turns in self.read.values():
+            if (message := turns.got.get((number, target))) is not None and message.kind:
+                turns.read_while(functools.partial(_is_open, turns, message))
+                return Located(turns, message)
+        return None
+
+    def sent(self, number: int) -> Located | None:
+        """Return a message for another process or for an entity, in the process of its sender."""
+        return next((Located(each, each.sent[number]) for each in self.read.values() if number in each.sent), None)
+
+    def origin(self, got: Located) -> Located | None:
+        """Return a received message in the process of its sender, if that is recorded."""
+        message = got.message
+        if not message.peer:
+            return got
+        for needle in (message.id, message.root):  # a letter with several messages has only the first id
+            if self.sent(message.id) is None:
+                self._search(message.peer, needle)
+        return self.sent(message.id)
+
+    def _searched(self, process: str, number: int) -> None:
+        for path in self.traces.recordings_of(process):
+            if places := [place for place, _ in islice(self._file(path).find(encode(number)), SAMPLE)]:
+                self._open(path, places[0]).read_to(places[-1])
+
+    def last_turns_at(self, actor: str, at_ns: int) -> ProcessTurns | None:
+        """Return the end of the recording of an actor's process, if the process has done nothing since that time."""
+        for path in self.traces.recordings_of(self.traces.process_of(actor)):
+            file = self._file(path)
+            turns = self.read.get(path)
+            if turns is None or not turns.is_at_end:
+                start = file.before(file.end(), self._back)
+                turns = ProcessTurns(file, start, self._clock(file, start))
+                turns.read_to(file.end())
+            if turns.turns and turns.now_ns <= at_ns:
+                return turns if self.end_of(turns) else None
+            if self.traces.times.first_ns(path) <= at_ns:
+                break
+        return None
+
+    # --- the ends of processes
+    def _end_of(self, turns: ProcessTurns) -> ProcessEnd | None:
+        """Return how a process has gone on after its last record. None if the recording ends before the process."""
+        turns.read_to(turns.file.end())
+        if not (turns.is_at_end and turns.turns):
+            return None
+        last = turns.turns[-1]
+        ahead_ns = 0 if self.traces.trial else wall_ns_of(last.when.stamp) - last.at_ns
+        is_newest = turns.file.head[HEAD_INCARNATION] == self.traces.times.last_incarnation(turns.process)
+        ends = (
+            end for end in ends_of(self.traces, turns.process) if end.at_ns - ahead_ns >= turns.now_ns - ROUNDING_NS
+        )
+        found = min(ends, default=None)
+        if self.traces.is_continued(turns.file):
+            return None
+        if found is None and is_newest and self.traces.is_running:
+            found = ProcessEnd(time.time_ns(), is_running=True)
+        elif found is None and is_newest and self.traces.trial is not None:
+            found = ProcessEnd(max(each.now_ns for each in (turns, *self.read.values())), is_running=True)
+        if found is None:
+            return None if turns.running is not None else ProcessEnd(turns.now_ns)
+        if (found.crash or found.is_running) and self.traces.trial is None and not turns.file.has_end_mark():
+            return ProcessEnd(turns.now_ns)  # the file was closed or cut
+        found = found._replace(at_ns=max(turns.now_ns, found.at_ns - ahead_ns))
+        if turns.running is not None and turns.has_times:
+            turns.spans.append(BusySpan(turns.now_ns, found.at_ns, last.actor, turns.running, IN_HANDLER, last))
+            last.end_ns = found.at_ns
+        return found
+
+
+def ends_of(traces: Traces, process: str) -> Iterator[ProcessEnd]:
+    """Yield each end of a process that the launcher or the simulator has noted."""
+    if (trial := traces.trial) is not None:
+        for hit in trial.hits:
+            if hit.do == "down" and process in hit.processes:
+                yield ProcessEnd(trial.wall_ns + hit.at_ns, crash=hit.text or "a simulated fault")
+    for path in traces.folder.glob("@launcher*.jsonl"):
+        content = path.read_bytes()
+        for event in (event for name in ENDINGS for event in own_events(content, name)):
+            if event.get("node") == process:
+                because = str(event.get("because"))
+                yield ProcessEnd(time_ns(event), crash=because.partition(";")[0] if UNCLEAN.search(because) else "")
+
+
+def _is_open(turns: ProcessTurns, message: SeenMessage) -> bool:
+    if message.dropped_ns is not None:
+        return False
+    if message.is_ask and not (message.is_attempt and not message.peer):  # a router's own results are not recorded
+        return turns.answer_to(message) is None
+    return message.last_turn is None
+
+
+def _flights(sender: ProcessTurns, receiver: ProcessTurns) -> Iterator[int]:
+    """Yield the time from one process to another, for each message and answer that both have."""
+    for number, message in sender.sent.items():
+        if (got := receiver.got.get((number, message.target))) and got.frame_ns and message.frame_ns:
+            yield got.frame_ns - message.frame_ns
+    for number, reply in sender.replies.items():
+        if (wait := receiver.waits.get(number)) and wait.answer and wait.answer.frame_ns and reply.frame_ns:
+            yield wait.answer.frame_ns - reply.frame_ns

@@ -1,0 +1,167 @@
+"""The words for a request's outcome, for the reasons of its time, and for the fates of its messages."""
+
+from __future__ import annotations
+
+from zactor.debug.blame import ROUTINE_ERRORS
+from zactor.debug.request.delays import DOUBT_NS
+from zactor.debug.request.model import (
+    BAD_FATES,
+    OPEN_FATES,
+    DelayReason,
+    Fate,
+    FoldSort,
+    PartSort,
+    TracedMessage,
+    TracedRequest,
+)
+from zactor.values.phrases import counted
+
+REASONS_MAX = 3
+
+SORT_WORDS: dict[PartSort, str] = {
+    "way": "on the way",
+    "mailbox": "waiting",
+    "busy": "busy process",
+    "stalled": "process stood still",
+    "queue": "balancer's queue",
+    "code": "own code",
+    "thread": "thread",
+    "io": "I/O",
+    "sleep": "sleep",
+    "sync": "disk sync",
+    "unknown": "unknown",
+}
+
+_MARKS: dict[Fate, str] = {
+    "refused": "REFUSED",
+    "failed": "FAILED",
+    "lost": "LOST",
+    "crashed": "CRASHED",
+    "cancelled": "cancelled",
+    "waiting": "still waiting",
+    "running": "still running",
+}
+
+_ENDS: dict[Fate, str] = {
+    "refused": "was refused",
+    "failed": "failed",
+    "lost": "was lost",
+    "crashed": "was ended by a crash",
+    "cancelled": "was cancelled",
+    "waiting": "is still waiting",
+    "running": "is still running",
+}
+
+_FOLDS: dict[FoldSort, tuple[str, str]] = {
+    "inner": ("inner message of zactor's systems", "inner messages of zactor's systems"),
+    "ticks": ("message of a repeating timer", "messages of repeating timers"),
+    "alike": ("alike message", "alike messages"),
+    "causes": ("earlier cause", "earlier causes"),
+    "more": ("further message", "further messages"),
+}
+
+
+def span_text(span_ns: int) -> str:
+    """Return a time with about three digits: `0.4 ms`, `769 ms`, `3.01 s`."""
+    if span_ns < 9_950_000:
+        return f"{span_ns / 1e6:.1f} ms"
+    if span_ns < 999_500_000:
+        return f"{span_ns / 1e6:.0f} ms"
+    return f"{span_ns / 1e9:.2f} s" if span_ns < 10**11 else f"{span_ns / 1e9:.0f} s"
+
+
+def outcome_of(request: TracedRequest) -> str:
+    """Return the words that follow the request's text: `took 769 ms, and answered 360`."""
+    subject = request.subject
+    span = span_text(request.end_ns - request.start_ns)
+    if subject.fate in _ENDS:
+        words = f"{_ENDS[subject.fate]} after {span}" if request.is_exact else _ENDS[subject.fate]
+        return f"{words}: {subject.note}".partition("\n")[0] if subject.note else words
+    took = f"took {span}" if request.is_exact else f"took at least {span}"
+    if subject.fate == "unknown":
+        return f"{took}, and its end is unknown"
+    if any(each.fate in OPEN_FATES and each.path_ns and each.end_ns == request.end_ns for each in _effects(request)):
+        return f"was handled, and its effects go on after {span}"
+    if subject.answer is not None:
+        return f"{took}, and answered {subject.answer}"
+    return f"{took}, and was {subject.fate}{subject.note and f': {subject.note}'}"
+
+
+def _effects(request: TracedRequest) -> list[TracedMessage]:
+    return [each for each in request.messages if each.depth > request.subject.depth]
+
+
+def first_trouble(request: TracedRequest) -> TracedMessage | None:
+    """Return the effect at which things went wrong first: one that ended badly, while none of its own effects did."""
+    bad = [each for each in _effects(request) if each.fate in BAD_FATES and not each.is_inner]
+    causes = {each.hop.cause for each in bad}
+    origins = [each for each in bad if each.hop.id not in causes]
+    return min(origins, key=lambda each: (each.fate != "crashed", each.end_ns or 0), default=None)
+
+
+def main_reasons(request: TracedRequest) -> list[DelayReason]:
+    """Return the largest reason, and the next ones if they matter."""
+    least_ns = max(DOUBT_NS, (request.end_ns - request.start_ns) // 6)
+    return request.reasons[:1] + [each for each in request.reasons[1:REASONS_MAX] if each.span_ns >= least_ns]
+
+
+def reason_text(reason: DelayReason, length_max: int = 60) -> str:
+    """Return a reason as `748 ms waiting at pricer, behind report() (shop.py:60)`. `length_max` limits the message."""
+    part = reason.part
+    message = part.message
+    node = part.node
+    what = ""
+    if message is not None:
+        what = call_cut(message.text, length_max) if reason.count == 1 else f"{reason.count:,} x {message.name}"
+        if part.sort == "busy":
+            what += f" of {message.node}"
+        elif part.sort == "code":
+            node = message.node
+        if place := part.line or message.place:
+            what += f" ({place})"
+    detail = part.detail and f", {part.detail}"
+    serving = what and f", for {what}"
+    if part.sort in ("mailbox", "busy"):
+        words = f"waiting at {node}" if part.sort == "mailbox" else f"waiting for the process of {node}"
+        if message is not None and reason.count > 1:  # a short turn names only its last message, so no count is sure
+            what = what.replace(f"{reason.count:,} x", f"at least {reason.count:,} x", 1)
+        words += f", behind {what}{reason.sender and f', most from {reason.sender}'}" if what else detail
+    elif part.sort == "way":
+        words = "on the way between actors" if reason.count > 1 else f"on the way to {node}{detail}"
+        if reason.count == 1 and not detail and part.end_ns - part.start_ns > DOUBT_NS:
+            words += ": in the network, or a process did not get to run"
+    else:
+        words = {
+            "stalled": f"waiting for the process of {node}, which stood still outside of any handler",
+            "queue": f"in the queue of the balancer {node}, waiting for a worker",
+            "code": f"in own code at {node}, in {what or part.detail or 'a handler'}",
+            "thread": f"in a thread at {node}, running {part.detail}{serving}",
+            "io": f"in I/O at {node}{detail or ', with a file'}{serving}",
+            "sleep": f"in a sleep at {node}{detail}{what and f', in {what}'}",
+            "sync": f"in a disk sync at {node}{detail}{serving}",
+            "unknown": f"unknown{node and f', at {node}'}{part.detail and f': {part.detail}'}",
+        }[part.sort]
+    return f"{span_text(reason.span_ns)} {words}"
+
+
+def call_cut(text: str, length_max: int) -> str:
+    """Shorten the fields in the text of a message. Its name stays whole."""
+    if len(text) <= length_max or "(" not in text or text.endswith("()"):
+        return text
+    return f"{text[: max(text.index('(') + 1, length_max - 4)]}...)"
+
+
+def mark_of(message: TracedMessage) -> str:
+    """Return the fate of a message in a word or two, or "" if nothing is unusual."""
+    return _MARKS.get(message.fate) or ROUTINE_ERRORS.get(message.error, "")
+
+
+def note_of(message: TracedMessage) -> str:
+    """Return the fate of a message in one line, or "" if nothing is unusual."""
+    mark = _MARKS.get(message.fate, "")
+    return ": ".join(filter(None, (mark, message.note))).partition("\n")[0]
+
+
+def folds_text(folds: dict[FoldSort, int]) -> str:
+    """Return what was folded: `31 inner messages of zactor's systems`."""
+    return ", ".join(counted(count, *_FOLDS[sort]) for sort, count in folds.items())
