@@ -68,6 +68,8 @@ def first_fresh(request: Request, workers: Iterable[PoolWorker], now_ns: int) ->
     """Return the first of some workers that would probably begin a request while it is fresh, or None."""
     left_ns = FRESH_SHARE * (request.deadline_ns - request.arrived_ns) - (now_ns - request.arrived_ns)
     for worker in workers:
-        if left_ns >= (0 if worker.is_parallel else len(worker.held) * worker.execution_ns):
+        # The estimate includes a round trip, and a request that is sent in advance saves another.
+        ahead_ns = len(worker.held) * worker.execution_ns - min(2 * worker.trip_ns, worker.execution_ns)
+        if left_ns >= (0 if worker.is_parallel else max(0, ahead_ns)):
             return worker
     return None

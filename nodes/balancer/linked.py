@@ -81,6 +81,7 @@ class LinkedWorker:
         self.incarnation = 0  # of the worker's process, from the last capacity
         self.blocking: tuple[str, ...] | None = None  # the messages with a `def` handler, from the last capacity
         self.idempotent: tuple[str, ...] = ()  # the messages that may be repeated, from the last capacity
+        self.trip_ns = 0  # the time that the last query took
         self.epoch = 0  # changes when the worker goes down or comes up, so that older queries do not count
         self.is_down = False
         self.given_up = ""  # the reason why supervision does not restart the worker
@@ -222,14 +223,21 @@ class LinkedWorkers:
 
     def _query(self, linked: LinkedWorker, epoch: int, pause_s: float) -> None:
         ask = self._actor.ask(linked.ref, GetCapacity(), QUERY_S)
-        self._actor.then(ask, partial(self._on_capacity, linked, epoch, pause_s))
+        self._actor.then(ask, partial(self._on_capacity, linked, epoch, pause_s, self._actor.now_ns()))
 
     def _on_capacity(
-        self, linked: LinkedWorker, epoch: int, pause_s: float, capacity: Capacity | None, error: Exception | None
+        self,
+        linked: LinkedWorker,
+        epoch: int,
+        pause_s: float,
+        asked_ns: int,
+        capacity: Capacity | None,
+        error: Exception | None,
     ) -> None:
         if epoch != linked.epoch:
             return
         if capacity is not None:
+            linked.trip_ns = self._actor.now_ns() - asked_ns
             self._join(linked, capacity)
         elif isinstance(error, Unhandled):  # an older release does not know the query: the worker counts as serial
             self._join(linked, Capacity(incarnation=-epoch))
@@ -271,7 +279,7 @@ class LinkedWorkers:
             places = places._replace(total=wants)
         elif wants > 1:
             places = Places(wants)
-        queue.join(name, self._services.weight(name), wants, linked, places)
+        queue.join(name, self._services.weight(name), wants, linked, places).trip_ns = linked.trip_ns
         if linked.is_draining or queue.workers.all[name].is_draining:
             queue.drain(name, is_draining=linked.is_draining)
 

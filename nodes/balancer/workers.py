@@ -175,6 +175,7 @@ class PoolWorker:
         "since",
         "strikes",
         "struck_ns",
+        "trip_ns",
         "waits_for_batch",
         "weight",
     )
@@ -202,6 +203,7 @@ class PoolWorker:
         self.sampled_ns = -1  # the same time, if most further answers at that time need no measurement
         self.execution_ns = 0.0
         self.deviation_ns = 0.0  # the mean deviation of the service time
+        self.trip_ns = 0  # the round trip of a linked worker when it joined
         self.freed_ns = 0  # when the last request that the worker had begun has left it
         self.latencies = [0] * BUCKETS
         self.rate = 0.0

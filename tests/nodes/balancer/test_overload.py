@@ -279,6 +279,39 @@ def test_requests_that_expire_in_a_mailbox_or_just_after_their_start_waste_too_l
     assert not world.balancer.pool.lateness.demotes_until_ns
 
 
+@pytest.mark.parametrize(("trip_ms", "held_count"), [(1, 1), (50, 2)])
+def test_after_an_expiry_in_a_mailbox_only_a_distant_worker_gets_requests_in_advance(trip_ms, held_count):
+    world = World(workers=1)
+    answer_in_100_ms(world, 40)
+    _, expiring, _ = world.admit(), world.admit(50), world.admit()
+    world.act()
+    worker = world.worker(expiring)
+    worker.trip_ns = trip_ms * MS_NS
+    world.act(50)
+    world.balancer.withdraw(expiring)
+    world.balancer.given_back(expiring, worker, world.now_ns)
+
+    world.act(20)
+
+    assert len(worker.held) == held_count
+
+
+def test_a_late_retry_lets_a_fresh_request_pass():
+    world, current = busy_world()
+    world.balancer.join("broken")
+    retry = world.admit(150, is_idempotent=True)
+    world.act()
+    world.act(90)
+    world.fail(retry)
+    world.balancer.gone("broken")
+    world.answer(current)
+    fresh = world.admit(150)
+
+    world.act()
+
+    assert world.sent == [retry, fresh]
+
+
 class FirstByName(Policy):
     def pick(self, workers, request, now_ns, rng):
         return min(workers, key=lambda each: each.name)
