@@ -348,14 +348,15 @@ def compare(kind, seeds, policy="late_binding"):
 
 
 def main(seeds_count="200", *words):
-    """Print the ratios of each kind, and each workload under 90 %. Return whether a bar was missed."""
+    """Print the ratios of each kind, and each workload under 90 %. Return whether a first run has missed a bar."""
     has_missed = False
     for kind in [each for each in words if each in KINDS] or KINDS:
         total, ratios, doubtful = compare(kind, range(int(seeds_count)), *[each for each in words if each not in KINDS])
-        sys.stdout.write(f"{kind}: {total:.3f}, from {min(ratios.values()):.3f} to {max(ratios.values()):.3f}\n")
+        firsts = (ratios | doubtful).values()
+        sys.stdout.write(f"{kind}: {total:.3f}, from {min(firsts):.3f} to {max(firsts):.3f}\n")
         for seed, first in doubtful.items():
             sys.stdout.write(f"  seed {seed}: {first:.3f}, longer {ratios[seed]:.3f}: {draw(kind, seed).about}\n")
-        has_missed = has_missed or total < 0.98 or min(ratios.values()) < 0.9
+        has_missed = has_missed or total < 0.98 or bool(doubtful)
     return has_missed
 
 
