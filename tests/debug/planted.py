@@ -8,6 +8,7 @@ from functools import partial
 
 import msgspec
 
+from nodes.balancer.actor import Broker
 from zactor import Actor, Failure, Message, Refused, Secret, method, on
 from zactor.debug.request.reading import read_request
 from zactor.debug.sim_info import TrialNote
@@ -93,7 +94,9 @@ class Worker(Actor):
 class PlantedRun:
     """`places` gives the process of each node. Threads and syncs take `DELAY_NS`."""
 
-    def __init__(self, folder, places, kind=Worker):
+    def __init__(self, folder, places, kind=Worker, balancer=""):
+        workers = tuple(places)
+        places = places | ({balancer: balancer} if balancer else {})
         self.folder = folder
         self.virtual = virtual = Virtual(1)
         self.recorders = {}
@@ -103,7 +106,10 @@ class PlantedRun:
             about = {"instances": [Instance(node, node, "", "", {}, {}, None) for node in nodes]}
             self.recorders[process] = Recorder(kernel, Mapped(folder / f"{process}.1.rec", 0, 1 << 18), about.copy)
             for node in nodes:
-                kernel.life.add(node, kind)
+                if node == balancer:
+                    kernel.life.add(node, Broker, links={"workers": workers})
+                else:
+                    kernel.life.add(node, kind)
             kernel.world.begin = partial(self._begin, process, kernel.world.begin)
         outside = virtual.add("@client").life.add("@client", Outside)
         virtual.start()

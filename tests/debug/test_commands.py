@@ -28,8 +28,12 @@ from zactor.debug.commands import NO_MACHINE, batch_commands, opened, paxos_comm
 from zactor.debug.dead_letters import DeadLetter
 from zactor.debug.formatting import text_of_value
 from zactor.debug.hops import Hop, join_attempts
+from zactor.debug.request.folding import folded
+from zactor.debug.request.listing import requests_in
+from zactor.debug.request.reading import read_request
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
+from zactor.debug.where import WhereCondition
 from zactor.errors import AskTimeout
 from zactor.kernel.addresses import NotServed, NotYet
 from zactor.message import encode, format_id
@@ -167,6 +171,21 @@ def test_a_put_is_shown_in_each_message_and_a_redirection_is_no_failure(
     assert not any(row["failure"] for row in rows)
     assert any(step.text.startswith("NotLeader: ") for step in steps)
     assert not any(step.is_bad for step in steps)
+
+
+@pytest.mark.parametrize("key", ["shelf", "b'shelf'"])
+def test_a_command_is_found_as_it_is_shown_and_its_replication_is_folded(tmp_path: Path, key: str) -> None:
+    traces = record(tmp_path, "raft.peer", "kv", machine="kv.store")
+    conditions = [WhereCondition(f"key={key}")]
+    number = traces.last_of("Put", conditions)
+
+    request = read_request(traces, traces.root_of(number), number)
+
+    assert [each.id for each in requests_in(traces, "Put", conditions)] == [number]
+    assert traces.last_of("Put", [WhereCondition("key=other")]) is None
+    assert request.subject.hop.wire == Submit.wire
+    assert {part.sort for part in request.parts} >= {"way", "sync"}
+    assert folded(request).rows[-1].message is request.subject is not request.messages[-1]
 
 
 def test_the_commands_of_a_users_machine_are_shown_without_their_secrets(

@@ -109,6 +109,29 @@ def test_a_tell_lasts_until_its_last_effect(tmp_path):
     assert culprit(run.read(listed.id)) == ("sleep", "b", "hold")
 
 
+def test_a_paused_process_is_not_taken_for_a_slow_network(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    run.work(Plan("a", calls=(Plan("b"),)))
+    run.client.say("b", Worker.hold())
+    run.virtual.run(seconds=0.1)
+    run.virtual.pause("q")
+    number = run.work(Plan("a", calls=(Plan("b"),)), 1)
+    run.virtual.resume("q")
+    run.virtual.run(seconds=1)
+
+    assert culprit(run.read(number)) == ("stalled", "b", None)
+
+
+def test_each_request_of_a_burst_has_its_own_time_in_the_queue_of_a_balancer(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"}, balancer="front")
+    run.ask("front", Work(plan=Plan("a")))
+    client = run.client
+    asks = [client.ask(client.to("front"), Work(plan=Plan("a", "sleep")), 8) for _ in range(4)]
+    run.virtual.run(seconds=3)
+
+    assert [culprit(run.read(each.id))[:2] for each in (asks[0], asks[-1])] == [("sleep", "a"), ("queue", "front")]
+
+
 class Item(Message[None]):
     pass
 

@@ -179,9 +179,9 @@ class WaterfallText:
             label = ""
             number = "" if len(number) > width else number
         way = _cut(way, way_width)
-        took = (
-            "-" if message.start_ns is None or message.end_ns is None else span_text(message.end_ns - message.start_ns)
-        )
+        alike = [message, *(each for each in row.folded if row.times > 1 and each.hop.wire == message.hop.wire)]
+        times_ns = [time_ns for each in alike for time_ns in (each.start_ns, each.end_ns) if time_ns is not None]
+        took = "-" if message.end_ns is None else span_text(max(times_ns) - min(times_ns))
         label += " " * (width - _width(label) - len(number))
         way += " " * (way_width - _width(way))
         line = f"{label}{terminal.painted(number, DIM)}  {way} {took:>7}  |{self._bar(row)}|"
@@ -268,7 +268,7 @@ class WaterfallText:
         firsts: dict[object, Event] = {}
         counts: Counter[object] = Counter()
         for index, event in enumerate(self._request.events):
-            key = index if self._is_whole else (node_of(event).partition("/")[0], str(event.get("event")))
+            key: object = index if self._is_whole else (node_of(event).partition("/")[0], str(event.get("event")))
             firsts.setdefault(key, event)
             counts[key] += 1
         keys = sorted(firsts, key=lambda key: firsts[key].get("level") != "error")

@@ -35,6 +35,9 @@ MAIL_MAX = 256
 FRAMES_MAX = 6
 """How many of zactor's own calls may lie between the user's line and the recorder."""
 
+SLEEP_FRAMES = 2
+"""Only a direct call of `Actor.sleep` has a line. The pause of a store's client is no sleep of its user."""
+
 
 class TimelineRecorder:
     """A kernel's `Timeline`. `note` and `write_soon` add an entry to the next record, and `write` ends it."""
@@ -81,7 +84,7 @@ class TimelineRecorder:
             return
         entry: tuple[Any, ...] = (WAITING, wait.id, sort, (wait.mail or self._kernel.current).id)
         if sort in (SLEEP, THREAD, CALL):
-            entry = (*entry, detail, _users_line(sys._getframe(2)))
+            entry = (*entry, detail, _users_line(sys._getframe(2), SLEEP_FRAMES if sort == SLEEP else FRAMES_MAX))
         elif detail:
             entry = (*entry, detail)
         self._write_soon(entry, ENTRY_BYTES)
@@ -128,9 +131,9 @@ class TimelineRecorder:
         self._write_soon((POSTED, target, is_local, row), ENTRY_BYTES + len(row))
 
 
-def _users_line(frame: FrameType | None) -> str:
+def _users_line(frame: FrameType | None, count: int) -> str:
     """Return the nearest caller outside of zactor as `shop.py:60`, or "" if zactor itself waits."""
-    for _ in range(FRAMES_MAX):
+    for _ in range(count):
         if frame is None or frame.f_code.co_name == "take_turn":
             break
         file = frame.f_code.co_filename

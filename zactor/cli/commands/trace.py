@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
+import time
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeAlias
 
@@ -36,18 +38,22 @@ from zactor.debug.hops import Hop
 from zactor.debug.request.folding import folded, unfolded
 from zactor.debug.request.listing import failed_ones, kinds_of, requests_in
 from zactor.debug.request.model import PathPart, TracedMessage
-from zactor.debug.request.reading import read_request
+from zactor.debug.request.reading import read_request, running_at_end
 from zactor.debug.request.sentences import span_text
 from zactor.debug.trace import MESSAGES_MAX, Traces
 from zactor.debug.where import WhereCondition
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.message import format_id, parse_id
+from zactor.recording.file import is_being_written
 from zactor.tracing.w3c import trace_id_in
 from zactor.values.terminal_guard import unguarded
 from zactor.values.text import did_you_mean, word
 
 app = typer.Typer()
+
+BLOCKED_NS = 10**9
+"""A turn that has run for so long gets a warning."""
 
 REQUESTS_MAX = 10
 """The most requests shown for an entity."""
@@ -120,6 +126,8 @@ def trace(
     silent = sorted(nodes_of(where).keys() - {instance["name"] for instance in traces.instances()})
     if silent:
         say(f"there is no recording of {', '.join(silent)}: messages to them are shown, but not their effects")
+    if traces.is_running and not (as_json or message[:1].isdigit()):
+        _say_blocked(traces)
     if trace_id:
         _trace_by_id(traces, trace_id, form)
         return
@@ -152,6 +160,17 @@ def traces_of(home: Home | None, where: Path) -> Traces:
     return traces
 
 
+def _say_blocked(traces: Traces) -> None:
+    """Warn of each blocked process. The request that the user looks for may wait unread in its socket."""
+    for path in traces.recordings_of():
+        with contextlib.suppress(LookupError, OSError, UserError):  # nothing is known of that process
+            now_ns = time.time_ns()
+            running = running_at_end(path, traces.contents) if is_being_written(path) else None
+            if running is not None and (span_ns := now_ns - running.since_ns) > BLOCKED_NS:
+                names = " or ".join(dict.fromkeys(each.name for each in running.messages)) or "a handler"
+                say(f"{running.actor} has been in {names} for {span_text(span_ns)}: newer requests to it are missing")
+
+
 def _list_kinds(traces: Traces, form: _Form) -> None:
     kinds = kinds_of(requests_in(traces))
     if form == "json":
@@ -182,7 +201,7 @@ def _chosen(traces: Traces, name: str, conditions: list[WhereCondition], *, slow
         raise UserError(
             f"no {name or 'request'} has failed, of {len(requests):,} in the recordings; leave out --failed"
         )
-    return (max(chosen, key=lambda request: request.span_ns) if slowest else chosen[-1]).id
+    return (max(reversed(chosen), key=lambda request: request.span_ns) if slowest else chosen[-1]).id
 
 
 def _trace_entity(traces: Traces, address: str, form: _Form) -> None:

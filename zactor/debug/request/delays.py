@@ -7,16 +7,25 @@ there down to `floor_ns` at most. So the parts have no gap and no overlap, whate
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 from zactor.debug.request.model import PartSort, PathPart
 from zactor.debug.request.processes import Located, RequestProcesses
-from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage, TimedTurn
+from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage, SeenWait, TimedTurn
 from zactor.kernel.scheduler import STRIDE
-from zactor.kernel.timeline import IN_COMMIT, IN_SEVERAL, IN_TURN_END
+from zactor.kernel.timeline import CALL, IN_COMMIT, IN_SEVERAL, IN_TURN_END, THREAD
+from zactor.message import BUILT_IN
 
 DOUBT_NS = 20_000_000
 """A gap up to this length counts as the way, which includes waiting for a CPU. A longer one needs evidence."""
+
+SILENCE_NS = 10 * DOUBT_NS
+"""After so long a silence, two inputs hardly come at the same time by chance."""
+
+FILLING_NS = 1_000_000
+"""A message of a batch that waits longer at an idle actor has waited for further messages."""
 
 OLDER = "an older zactor did not record the ends of turns"
 
@@ -48,6 +57,18 @@ class PathParts:
             self.parts.append(PathPart(sort, since_ns, self.now_ns, self.row, node, named, detail, line, is_unread))
             self.now_ns = since_ns
 
+    @contextmanager
+    def looking_back_from(self, later_ns: int) -> Iterator[None]:
+        """Walk from a later time, and keep only what lies before now. A late answer shows why an ask has expired."""
+        now_ns = self.now_ns
+        count = len(self.parts)
+        self.now_ns = later_ns
+        yield
+        self.parts[count:] = [part for part in self.parts[count:] if part.start_ns < now_ns]
+        for part in self.parts[count:]:
+            part.end_ns = min(part.end_ns, now_ns)
+        self.now_ns = min(self.now_ns, now_ns)
+
     def gap(self, since_ns: int, node: str, why: str = "") -> None:
         """Explain a time of which nothing is recorded."""
         if self.now_ns - since_ns > DOUBT_NS:
@@ -69,16 +90,28 @@ class PathParts:
         count = bisect_left(turns.pass_ends, self.now_ns)
         since_ns = max(floor_ns, turns.pass_ends[count - 3]) if count >= 3 else floor_ns
         for span in self._spans(turns, since_ns):
-            if with_stalls and self._was_stalled(turns, span.end_ns):
-                self.add(span.end_ns, "stalled", node)
+            if with_stalls:
+                self._stall(turns, span.end_ns, node)
             if self.now_ns - span.end_ns > DOUBT_NS:
                 return
             if span.work is not None:
                 self.add(span.end_ns, "way", node)
                 self._span(turns, span, max(floor_ns, span.start_ns), node, None)
-        if with_stalls and self._was_stalled(turns, since_ns):
-            awake = [each for each in turns.pass_ends[:count][-3:] if each < self.now_ns - DOUBT_NS]
-            self.add(max([since_ns, *awake]), "stalled", node)
+        if with_stalls:
+            self._stall(turns, since_ns, node)
+
+    def queue(self, turns: ProcessTurns, floor_ns: int, node: str) -> None:
+        """Explain a time in a balancer's queue, with a request of the kind that has kept its workers busiest."""
+        spent: dict[SeenMessage, int] = {}
+        kinds: Counter[str] = Counter()
+        for wait in turns.waits.values() if self.now_ns - floor_ns > DOUBT_NS else ():
+            if wait.ask and wait.began and wait.ask.sender == node and not wait.ask.kind.startswith(BUILT_IN):
+                end_ns = min(self.now_ns, wait.settled.at_ns if wait.settled else self.now_ns)
+                spent[wait.ask] = max(0, end_ns - max(floor_ns, wait.began.at_ns))
+                kinds[wait.ask.kind] += spent[wait.ask]
+        longest = max(spent, key=lambda ask: (kinds[ask.kind], spent[ask]), default=None)
+        is_sure = longest is not None and 2 * kinds[longest.kind] > self.now_ns - floor_ns
+        self.add(floor_ns, "queue", node, longest if is_sure else None)
 
     def mailbox(self, got: Located, floor_ns: int) -> None:
         """Explain the time for which a message has waited at its actor."""
@@ -116,10 +149,11 @@ class PathParts:
                 self.work(turns, boot.at_ns, node)
                 failed = turns.turn_before(node, boot)
                 self.add(max(floor_ns, failed.end_ns if failed else 0), "mailbox", node, None, "until it had restarted")
+        is_shipped = not self._processes.traces.contents.has_users_handler(node, message.kind)
         count = len(self.parts)
         self.work(turns, floor_ns, node)
         for part in self.parts[count:] if message.batch is not None else ():
-            if part.sort in ("way", "unknown"):
+            if part.sort in ("way", "unknown") and part.end_ns - part.start_ns > FILLING_NS and not is_shipped:
                 part.sort = "mailbox"
                 part.detail = "for its batch to fill"
 
@@ -129,13 +163,28 @@ class PathParts:
                 return
             yield turns.spans[index]
 
-    def _was_stalled(self, turns: ProcessTurns, since_ns: int) -> bool:
-        is_long = self.now_ns - since_ns > DOUBT_NS
-        return is_long and any(start < self.now_ns - DOUBT_NS < end for start, end in turns.stalls)
+    def _stall(self, turns: ProcessTurns, since_ns: int, node: str) -> None:
+        """Explain a silence that ends now, if the process also took an overdue timer or a library's result only now."""
+        if self.now_ns - since_ns <= DOUBT_NS:
+            return
+        count = bisect_left(turns.pass_ends, self.now_ns - DOUBT_NS)
+        since_ns = max(since_ns, turns.pass_ends[count - 1] if count else 0)
+        until_ns = self.now_ns + DOUBT_NS
+        turns.read_while(lambda: turns.now_ns < until_ns)
+        first = bisect_left(turns.turns, self.now_ns - DOUBT_NS, key=lambda turn: turn.at_ns)
+        last = bisect_left(turns.turns, until_ns, key=lambda turn: turn.at_ns)
+        results = [each for turn in turns.turns[first:last] for each in turn.inputs if isinstance(each, SeenWait)]
+        calls = [
+            each for each in results if each.sort in (CALL, THREAD) and each.began and each.began.at_ns <= since_ns
+        ]
+        is_overdue = any(start < self.now_ns - DOUBT_NS < end for start, end in turns.stalls)
+        if len(calls) == 1 and (is_overdue or self.now_ns - since_ns > SILENCE_NS):
+            self.add(since_ns, "stalled", node, None, f"{calls[0].detail}()", calls[0].line)
+        elif is_overdue:
+            self.add(since_ns, "stalled", node)
 
     def _idle(self, turns: ProcessTurns, since_ns: int, node: str) -> None:
-        if self._was_stalled(turns, since_ns):
-            self.add(since_ns, "stalled", node)
+        self._stall(turns, since_ns, node)
         self.gap(since_ns, node, "" if turns.has_times else OLDER)
 
     def _span(self, turns: ProcessTurns, span: BusySpan, since_ns: int, node: str, own: SeenMessage | None) -> None:

@@ -51,7 +51,7 @@ class NamedMessage(msgspec.Struct, frozen=True):
 class PathPart(msgspec.Struct):
     """A stretch of the critical path, spent at `node`, and drawn in the row of the message with the id `row`.
 
-    For `mailbox` and `busy`, `message` is the one that was in the way. Otherwise it is the one that was being served.
+    For `mailbox`, `busy` and `queue`, `message` was in the way. Otherwise it is the one that was being served.
     """
 
     sort: PartSort

@@ -13,11 +13,12 @@ from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
+from zactor.debug.commands import NO_MACHINE
 from zactor.debug.envelopes import form_of
 from zactor.debug.formatting import short_name, wire_of
 from zactor.debug.request.delays import DOUBT_NS, OLDER, PathParts
 from zactor.debug.request.model import PartSort
-from zactor.debug.request.processes import Located, RequestProcesses
+from zactor.debug.request.processes import Located, ProcessEnd, RequestProcesses
 from zactor.debug.request.turns import ASK, UNNAMED, ProcessTurns, SeenMessage, SeenWait, TimedTurn
 from zactor.kernel.timeline import CALL, CAPACITY, FILE, ITEMS, READER, SLEEP, SYNC, THREAD
 
@@ -25,6 +26,8 @@ DEPTH_MAX = 80
 """The most asks that are followed within each other. A chain has at most 64, and Python's stack is limited."""
 
 _SORTS: dict[int, PartSort] = {SLEEP: "sleep", THREAD: "thread", CALL: "io", FILE: "io", SYNC: "sync"}
+
+UNCONNECTED = "until the connection was ready"
 
 _FOREVER_NS = 1 << 63
 
@@ -85,7 +88,8 @@ class CriticalPath(PathParts):
         if count < len(turns.pass_ends):
             ready_ns = max(floor_ns, turns.pass_ends[count])
             self.unheard(peer, ready_ns, node)
-            self.add(ready_ns, "way", node, detail="until the connection was ready")
+            self._down(node, ready_ns)
+            self.add(ready_ns, "way", node, detail=UNCONNECTED)
         self.work(turns, max(floor_ns, source.end_ns), source.actor)
 
     def asked(self, turns: ProcessTurns, ask: SeenMessage, floor_ns: int) -> None:
@@ -115,6 +119,9 @@ class CriticalPath(PathParts):
                 self.work(got.turns, max(floor_ns, last.end_ns), ask.target if ask.peer else ask.sender)
             elif answer is None and got.turns.now_ns < self.now_ns:
                 self.after_end(got.turns, floor_ns, ask.target)
+            elif answer and answer.turn and not (got.message.is_suspended or got.message.is_cancelled):
+                with self.looking_back_from(answer.turn.end_ns):
+                    self.served(got, floor_ns, answer.turn)
             self.served(got, floor_ns, last)
 
     def _routed(self, turns: ProcessTurns, ask: SeenMessage, floor_ns: int) -> None:
@@ -133,9 +140,25 @@ class CriticalPath(PathParts):
         if end is None:
             self.add(max(floor_ns, turns.now_ns), "unknown", node, detail="its recording lacks this time")
         elif not end.is_running:
-            self.add(max(floor_ns, end.at_ns), "way" if end.crash else "unknown", node, None, "its process had ended")
+            self.add(
+                max(floor_ns, end.at_ns),
+                "way" if end.crash else "unknown",
+                node,
+                None,
+                _down_text(end) if end.crash else "",
+            )
+
+    def _down(self, node: str, floor_ns: int) -> None:
+        """Explain the time in which a message could not leave, because its target's process was not running."""
+        found = self._processes.downtime(node, self.now_ns) if self.now_ns - floor_ns > DOUBT_NS else None
+        if found is not None:
+            end, back_ns = found
+            if back_ns > floor_ns:
+                self.add(back_ns, "way", node, None, UNCONNECTED)
+                self.add(max(floor_ns, end.at_ns), "way", node, None, _down_text(end))
 
     def _unarrived(self, ask: SeenMessage, floor_ns: int) -> None:
+        self._down(ask.target, floor_ns)
         turns = self._processes.last_turns_at(ask.target, self.now_ns)
         if turns is not None:
             self.after_end(turns, floor_ns, ask.target)
@@ -155,7 +178,7 @@ class CriticalPath(PathParts):
         if message.is_attempt:
             self._entity(got, floor_ns)
             return
-        number = (message.batch or message).id
+        number = message.owner
         waits = [each for each in turns.waits_of[number] if each.began and each.began.actor == message.target]
         own_turns = sorted({first, *filter(None, (each.settled for each in waits))}, key=lambda each: each.index)
         while self.now_ns > floor_ns:
@@ -175,15 +198,23 @@ class CriticalPath(PathParts):
                 turn = wait.began
                 continue
             if self._processes.traces.contents.is_balancer(message.target) and turns.has_times:
-                self.add(since_ns, "queue", message.target)
+                self.queue(turns, since_ns, message.target)
             elif turn is not None:
                 self._chase(turns, turn, since_ns, message)
+            if self._processes.traces.contents.machine_of([message.target]) is not NO_MACHINE and turns.has_times:
+                self._syncs(got, since_ns)
             self.gap(since_ns, message.target, "it had the message, and had not answered" if turns.has_times else OLDER)
             turn = before
 
+    def _syncs(self, got: Located, floor_ns: int) -> None:
+        """Explain the time of a command that a peer of Raft or Paxos never answered, as far as that peer synced."""
+        turns, message = got
+        while self.now_ns - floor_ns > DOUBT_NS and (since_ns := turns.syncing_since(message.target, self.now_ns)):
+            self.add(max(floor_ns, since_ns), "sync", message.target, message)
+
     def _awaited(self, got: Located, waits: list[SeenWait], turn: TimedTurn | None) -> SeenWait | None:
         """Return the handler's own wait that has woken a turn, or else the one that it had open, or None."""
-        number = (got.message.batch or got.message).id
+        number = got.message.owner
         is_balancer = self._processes.traces.contents.is_balancer(got.message.target)
         if turn is not None:
             results = [each for each in turn.inputs if isinstance(each, SeenWait)]
@@ -222,8 +253,7 @@ class CriticalPath(PathParts):
                 self.work(turns, max(floor_ns, turn.end_ns + wait.detail), node)
             elif is_over or turns.running is not None:
                 self.unheard(turns, floor_ns, node, with_stalls=False)
-            function = f"{wait.detail}()" if wait.sort in (THREAD, CALL) else ""
-            self.add(floor_ns, _SORTS[wait.sort], node, owner, function, wait.line)
+            self.add(floor_ns, _SORTS[wait.sort], node, owner, _words_for(wait, turn), wait.line)
         self.gap(floor_ns, node)
 
     def _chase(self, turns: ProcessTurns, turn: TimedTurn, floor_ns: int, waiter: SeenMessage) -> None:
@@ -304,6 +334,22 @@ class CriticalPath(PathParts):
         if self.now_ns - floor_ns > DOUBT_NS:
             self.unheard(turns, floor_ns, message.target)
         self.gap(floor_ns, node, "its shard had not begun it" if turns.has_times else OLDER)
+
+
+def _down_text(end: ProcessEnd) -> str:
+    return f"whose process was down: {end.crash or 'it was stopped'}"
+
+
+def _words_for(wait: SeenWait, began: TimedTurn) -> str:
+    """Return the function that a wait runs. zactor's sleep right after a failed ask is the pause of a retry."""
+    if wait.sort in (THREAD, CALL):
+        return f"{wait.detail}()"
+    if wait.sort != SLEEP or wait.line:
+        return ""
+    for each in began.inputs:
+        if isinstance(each, SeenWait) and each.ask and each.answer and each.answer.error:
+            return f"between attempts to ask {each.ask.target.partition('/')[0]}"
+    return "within a call to zactor"
 
 
 def _urgency(wait: SeenWait) -> tuple[int, bool, int]:

@@ -192,6 +192,16 @@ class RequestProcesses:
         return None
 
     # --- the ends of processes
+    def downtime(self, actor: str, at_ns: int) -> tuple[ProcessEnd, int] | None:
+        """Return the last end of an actor's process before a time, and when it was back, or else that time."""
+        traces = self.traces
+        process = traces.process_of(actor)
+        end = max((each for each in ends_of(traces, process) if each.at_ns < at_ns), default=None)
+        if end is None or traces.trial is not None or traces.times.whole_since_ns(process) > end.at_ns:
+            return None
+        starts = (traces.times.first_ns(path) for path in traces.recordings_of(process))
+        return end, min([at_ns, *(each for each in starts if each > end.at_ns)])
+
     def _end_of(self, turns: ProcessTurns) -> ProcessEnd | None:
         """Return how a process has gone on after its last record. None if the recording ends before the process."""
         turns.read_to(turns.file.end())

@@ -131,9 +131,13 @@ def reason_text(reason: DelayReason, length_max: int = 60) -> str:
         if reason.count == 1 and not detail and part.end_ns - part.start_ns > DOUBT_NS:
             words += ": in the network, or a process did not get to run"
     else:
+        behind = f"behind work like {what}" if what else "waiting for a worker"
+        meanwhile = "outside of any handler"
+        if part.detail:
+            meanwhile = f"while {part.detail} ran{part.line and f' ({part.line})'}"
         words = {
-            "stalled": f"waiting for the process of {node}, which stood still outside of any handler",
-            "queue": f"in the queue of the balancer {node}, waiting for a worker",
+            "stalled": f"waiting for the process of {node}, which stood still {meanwhile}",
+            "queue": f"in the queue of the balancer {node}, {behind}",
             "code": f"in own code at {node}, in {what or part.detail or 'a handler'}",
             "thread": f"in a thread at {node}, running {part.detail}{serving}",
             "io": f"in I/O at {node}{detail or ', with a file'}{serving}",

@@ -79,6 +79,11 @@ class SeenMessage(msgspec.Struct, eq=False):
     entity: str = ""
 
     @property
+    def owner(self) -> int:
+        """The id under which its handler waits. A batch with a `Later` for each message works for each separately."""
+        return self.batch.id if self.batch is not None and self.batch.is_suspended else self.id
+
+    @property
     def last_turn(self) -> TimedTurn | None:
         """The turn in which the handler has returned, or None."""
         work = self.batch or self
@@ -154,6 +159,7 @@ class ProcessTurns:
         self._records_left = RECORDS_MAX
         self._mailboxes: dict[str, RecordedMailbox[SeenMessage]] = {}
         self._commits: defaultdict[str, list[TimedTurn]] = defaultdict(list)
+        self._syncs: list[SeenWait] = []
         self._hosts: dict[str, str] = {}
 
     def read_while(self, is_wanted: Callable[[], object]) -> None:
@@ -186,6 +192,16 @@ class ProcessTurns:
         """Return an actor's last turn before a turn."""
         count = bisect_left(self.turns_of[actor], turn.index, key=lambda each: each.index)
         return self.turns_of[actor][count - 1] if count else None
+
+    def syncing_since(self, actor: str, at_ns: int) -> int | None:
+        """Return since when an actor has waited for the sync that was open at a time, or None if none is known."""
+        if self._commits[actor]:
+            count = len(self._syncs)
+            self.read_while(lambda: len(self._syncs) == count)
+        begun = (each.began for each in self._syncs if each.settled and each.settled.at_ns >= at_ns)
+        return min(
+            (turn.end_ns for turn in begun if turn and turn.actor == actor and turn.end_ns < at_ns), default=None
+        )
 
     def answer_to(self, message: SeenMessage) -> SeenAnswer | None:
         """Return the result of an ask that this process got. Its turn is None unless the handler gave that result."""
@@ -335,7 +351,8 @@ class ProcessTurns:
             own = [each for each in commits if owner in _served_by(each)]
             began = next(iter(own or commits), None)
             self._commits[turn.actor] = [each for each in commits if began and each.index > began.index]
-            return SeenWait(SYNC, owner, began, settled=turn)
+            self._syncs.append(SeenWait(SYNC, owner, began, settled=turn))
+            return self._syncs[-1]
         wait = self.waits.setdefault(number, SeenWait(UNNAMED, 0, None))
         wait.settled = turn
         if rest[1:] and rest[0] != "value":
@@ -420,6 +437,8 @@ class ProcessTurns:
 
     def _add_wait(self, token: int, wait: SeenWait) -> None:
         self.waits[token] = wait
+        if wait.sort == SYNC:
+            self._syncs.append(wait)
         self.waits_of[wait.owner].append(wait)
 
     def _frame(self, entry: list[Any]) -> None:
