@@ -91,7 +91,7 @@ _MASKS: list[tuple[re.Pattern[str], str | Callable[[re.Match[str]], str]]] = [
 _HEAD_OF_TRACE = re.compile(r"^MESSAGE +ID +NODE|^REQUEST +NODE|\"critical_path\"", re.MULTILINE)
 _MASKS_OF_TRACES = [  # where the time of a quick request went is chance; a planted sleep is not
     (re.compile(r"^  (  which spent )?[0-9.]+ m?s (?!in a sleep).*\n( {6}\S.*\n)*", re.MULTILINE), ""),
-    (re.compile(r"\b[0-9.]+ m?s\b"), "N ms"),
+    (re.compile(r"\b[0-9.]+ ?m?s\b"), "N ms"),
     (re.compile(r"\|.{6,40}\|"), "|BAR|"),
     (re.compile(r"^critical path: .*(\nfolded: .*)?", re.MULTILINE), "critical path: SIGNS"),
     (re.compile(r"^(\w+)\(.*?(?= +1023\.)", re.MULTILINE), r"\1(...)"),  # a client's id has any length

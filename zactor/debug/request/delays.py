@@ -71,7 +71,7 @@ class PathParts:
 
     def gap(self, since_ns: int, node: str, why: str = "") -> None:
         """Explain a time of which nothing is recorded."""
-        if self.now_ns - since_ns > DOUBT_NS:
+        if self.now_ns - since_ns > DOUBT_NS or why is OLDER:
             self.add(since_ns, "unknown", node, detail=why)
         self.add(since_ns, "way", node)
 

@@ -178,6 +178,8 @@ class _TimedScan:
             _, _, _, _, _, body, sender, target, kind, _ = row
             if kind not in kinds or sender not in senders:
                 continue
+            if not name and sender == target:  # the timer of a simulated client
+                continue
             inner = unwrap(names[kind], scan.body(body)) if kind in envelopes else None
             if name and (conditions or shorts[kind] != name):
                 wire, content = (inner.wire + inner.mark, inner.body) if inner else (names[kind], scan.body(body))
