@@ -153,6 +153,4 @@ class PlantedRun:
 
     def read(self, number, traces=None):
         traces = traces or self.traces()
-        request = read_request(traces, traces.root_of(number), number)
-        request.assert_invariants()
-        return request
+        return read_request(traces, traces.root_of(number), number)

@@ -206,6 +206,5 @@ def test_an_older_recording_has_no_exact_time():
 
     request = read_request(traces, traces.root_of(number), number)
 
-    request.assert_invariants()
     assert (request.subject.fate, request.is_exact) == ("answered", False)
     assert {part.sort for part in request.parts} <= {"way", "unknown"}

@@ -58,6 +58,17 @@ def test_asks_that_never_left_have_rows(tmp_path):
     assert fates(run.read(number, run.traces(is_trial=True))) == ["running", "waiting", "waiting", "waiting"]
 
 
+def test_an_ask_that_never_arrived_is_listed_by_its_asker(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    run.work(Plan("a", calls=(Plan("b"),)))
+    run.virtual.pause("q")
+    run.work(Plan("a", calls=(Plan("b"),)), 7)
+
+    listed = [(each.node, each.outcome) for each in requests_in(run.traces(), "Work")]
+
+    assert listed == [("a", "ok"), ("b", "ok"), ("a", "ok"), ("b", "failed")]
+
+
 def test_a_crash_is_that_of_the_running_handler_and_not_of_the_last_message(tmp_path):
     run = PlantedRun(tmp_path, {"a": "p", "b": "p", "c": "p"})
     deadly = run.work(Plan("a", "sleep", "die"), 0.1)

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.debug.planted import Plan, PlantedRun, Worker
+from zactor.cli.request_diagram import steps_of_request
 from zactor.cli.waterfall import WaterfallText
 from zactor.debug.request.folding import folded, unfolded
 from zactor.debug.run import RunFolder
-from zactor.view.diagram import as_text, steps_of_request
+from zactor.view.diagram import as_text
 
 
 def fan_out(folder, steps):

@@ -71,7 +71,7 @@ HANDLER, LAP, IDLE, WAITING, POSTED, STALLED = TIMELINE = range(11, 17)
 | `STALLED, end, length` | a timer was overdue for so long |
 
 In the first entry of a turn, `turn` is the kernel's sequence, token, stamp and time. In later entries, `turn` is None.
-Only traces read the entries of `TIMELINE`. `zactor/kernel/timeline.py` has their states and sorts.
+Only traces read the entries of `TIMELINE`. `zactor/kernel/formats/timeline.py` has their states and sorts.
 """
 
 ROUTED = "routed"

@@ -20,8 +20,8 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
+from zactor.kernel.formats.timeline import FINISHED
 from zactor.kernel.formats.wire import decode_frame, targets_of, unbundled, unfolded
-from zactor.kernel.timeline import FINISHED
 from zactor.message import UNDECODABLE, Opaque
 from zactor.recording.compile import compiled_path
 from zactor.recording.fields import BootRow, TimerRow, named

@@ -1,4 +1,4 @@
-"""Writes the entries that say where time went: see `zactor/kernel/timeline.py`, and the table in `file.py`."""
+"""Writes the entries that say where time went: see `zactor/kernel/formats/timeline.py`, and the table in `file.py`."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from msgspec.msgpack import Ext
 
 from zactor.errors import is_own_file
 from zactor.kernel.cell import Cell, Mail, Wait, chain_of
+from zactor.kernel.formats.timeline import BEGUN, CALL, FILE, HANDLER, SLEEP, THREAD
 from zactor.kernel.interface import OwnedKernel
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.timeline import BEGUN, CALL, FILE, HANDLER, SLEEP, THREAD
 from zactor.message import NAME_LENGTH_MAX, encode
 from zactor.recording.file import LAP, POSTED, STALLED, WAITING
 from zactor.recording.rows import bounded_mail_row

@@ -12,8 +12,6 @@ from typing import NamedTuple
 import numpy as np
 
 from zactor.debug.messages import REFUSED
-from zactor.debug.request.model import BAD_FATES, Waterfall
-from zactor.debug.request.sentences import note_of
 from zactor.debug.run import PROGRAMS, RunFolder
 from zactor.debug.trace import CAUSES_MAX
 from zactor.message import format_id
@@ -68,7 +66,7 @@ def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
     steps = []
 
     def add(at_ns: int, sort: str, ends: list[str], text: str, number: str = "", *, is_bad: bool = False) -> None:
-        steps.append(_step(run, at_ns, sort, ends, text)._replace(id=number, is_bad=is_bad))
+        steps.append(step_at(run, at_ns, sort, ends, text)._replace(id=number, is_bad=is_bad))
 
     for row in sorted(rows):
         ends = [messages.names[column[row]] for column in (messages.sender, messages.target)]
@@ -82,48 +80,22 @@ def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
             add(messages.handled.item(row) or sent_ns, "note", ends[1:] * 2, ending, is_bad=True)
         if (answer := messages.answer(row)) is not None:
             add(messages.answered.item(row), "answer", ends[::-1], answer, is_bad=bool(flags & REFUSED))
-    return _with_spans(run, steps)
+    return with_spans(run, steps)
 
 
-def steps_of_request(run: RunFolder, waterfall: Waterfall) -> list[DiagramStep]:
-    """Return the steps for the rows of a trace, with the fates that the trace has."""
-    steps = []
-    endings: list[tuple[int, DiagramStep]] = []  # by depth: at the same time, an answer follows those of its effects
-    at_ns = run.first_ns
-    for row in waterfall.rows:
-        message = row.message
-        hop = message.hop
-        while endings and endings[-1][0] >= row.depth:
-            steps.append(endings.pop()[1])
-        if not hop.wire:
-            continue
-        at_ns = message.start_ns or at_ns
-        end_ns = message.end_ns or at_ns
-        ends = [hop.sender, hop.target]
-        text = run.messages.contents.text(hop.wire + hop.mark, hop.encoded_body(), ends[::-1])
-        text = f"timer {text}" if hop.is_timer else text
-        text = f"{row.times:,} x {text}" if row.times > 1 else text
-        sort = "lost" if message.fate == "lost" else "message"
-        steps.append(_step(run, at_ns, sort, ends, text)._replace(id=format_id(hop.id)))
-        if message.answer is not None or (message.error and message.fate in ("answered", "refused")):
-            endings.append((row.depth, _step(run, end_ns, "answer", ends[::-1], message.answer or note_of(message))))
-        elif note := note_of(message):
-            step = _step(run, end_ns, "note", ends[1:] * 2, note)
-            endings.append((row.depth, step._replace(is_bad=message.fate in BAD_FATES)))
-    return _with_spans(run, steps + [step for _, step in reversed(endings)])
-
-
-def _step(run: RunFolder, at_ns: int, sort: str, ends: list[str], text: str) -> DiagramStep:
+def step_at(run: RunFolder, at_ns: int, sort: str, ends: list[str], text: str) -> DiagramStep:
+    """Return a step from the first of two actors to the second, with texts that are safe to print."""
     sender, target = (PROGRAMS if run.track(name) == PROGRAMS else _line(name) for name in ends)
     return DiagramStep(at_ns, run.clock(at_ns), sort, sender, target, _line(shortened(text, LABEL_LENGTH_MAX)))
 
 
-def _with_spans(run: RunFolder, steps: list[DiagramStep]) -> list[DiagramStep]:
+def with_spans(run: RunFolder, steps: list[DiagramStep]) -> list[DiagramStep]:
+    """Return the steps by their times, with a note for each role and fault that began meanwhile."""
     actors = _actors(steps)
     times = sorted(step.at_ns for step in steps)
     for span in run.spans:
         if span.node in actors and times[0] <= span.at_ns <= times[-1]:
-            note = _step(run, span.at_ns, "note", [span.node] * 2, span.text)
+            note = step_at(run, span.at_ns, "note", [span.node] * 2, span.text)
             steps.append(note._replace(is_bad=span.sort not in ("lead", "role")))
     return sorted(steps, key=lambda step: step.at_ns)
 

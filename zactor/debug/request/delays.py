@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from zactor.debug.request.model import PartSort, PathPart
 from zactor.debug.request.processes import Located, RequestProcesses
 from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage, SeenWait, TimedTurn
+from zactor.kernel.formats.timeline import CALL, IN_COMMIT, IN_SEVERAL, IN_TURN_END, THREAD
 from zactor.kernel.scheduler import STRIDE
-from zactor.kernel.timeline import CALL, IN_COMMIT, IN_SEVERAL, IN_TURN_END, THREAD
 from zactor.message import BUILT_IN
 
 DOUBT_NS = 20_000_000

@@ -1,7 +1,7 @@
 """Lists the requests of a run with their times and outcomes, from the scans of its recordings.
 
-A run may have millions of messages, so no entry is decoded here. The times are those that `read_request` finds, except
-for an answer's way back to an asker in another process.
+A run may have millions of messages, so no entry is decoded here. If an asker is recorded, its view counts, since only
+that has the way back, and the asks that never arrived. Otherwise the receiver's view counts.
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ from zactor.recording.scan import (
     AWAITS,
     FAILED,
     FAR,
-    LEFT,
     LOST,
     MESSAGE,
     RETURNED,
@@ -53,9 +52,14 @@ def requests_in(traces: Traces, name: str = "", conditions: Sequence[WhereCondit
     """Return the requests that came from outside, oldest first. With `name`, return all such messages of any sender."""
     failed, troubled = _logged_failures(traces)
     found: list[ListedRequest] = []
+    asked: dict[int, ListedRequest] = {}
     told: dict[int, ListedRequest] = {}
     for scan in _scans(traces):
-        for row, its_name in scan.chosen(name, conditions):
+        for row, its_name in scan.chosen(name, conditions, is_sent=True):
+            if row[-1] & ASK and (request := scan.listed(row, its_name)) is not None:
+                request.has_failure = request.id in troubled
+                asked[request.id] = request
+        for row, its_name in scan.chosen(name, conditions, is_sent=False):
             request = scan.listed(row, its_name)
             if request is None:
                 continue
@@ -67,6 +71,8 @@ def requests_in(traces: Traces, name: str = "", conditions: Sequence[WhereCondit
                 told[request.id] = request
     if told:
         _add_effects(traces, told, failed)
+    found = [each for each in found if each.id in told or each.id not in asked]
+    found += [each for each in asked.values() if each.id not in told]
     return sorted(found, key=lambda request: request.start_ns)
 
 
@@ -139,7 +145,7 @@ def _add_effects(traces: Traces, told: dict[int, ListedRequest], failed: set[int
 
 
 class _TimedScan:
-    """The messages that one process got, with their ends."""
+    """The messages that one process got or sent, with their ends."""
 
     def __init__(self, traces: Traces, scan: RecordingScan) -> None:
         self._traces = traces
@@ -161,7 +167,7 @@ class _TimedScan:
             later = (end.at_ns - self._stamps[-1] for end in ends_of(traces, scan.head.process))
             self._last_ns += min((each for each in later if each >= 0), default=0)
 
-    def chosen(self, name: str, conditions: Sequence[WhereCondition]) -> Iterator[tuple[_Row, str]]:
+    def chosen(self, name: str, conditions: Sequence[WhereCondition], *, is_sent: bool) -> Iterator[tuple[_Row, str]]:
         """Yield the messages from outside, or those of a name, each with its name. Attempts are left out."""
         scan = self._scan
         contents = self._traces.contents
@@ -174,7 +180,7 @@ class _TimedScan:
         else:
             senders = {index for index, each in enumerate(names) if each[:1] == "@" and each[:8] != "@viewer-"}
             kinds = envelopes | {index for index, each in enumerate(names) if not each.startswith(BUILT_IN)}
-        for row in MESSAGE.iter_unpack(scan.came) if senders and kinds else ():
+        for row in MESSAGE.iter_unpack(scan.left if is_sent else scan.came) if senders and kinds else ():
             _, _, _, _, _, body, sender, target, kind, _ = row
             if kind not in kinds or sender not in senders:
                 continue
@@ -218,7 +224,7 @@ class _TimedScan:
                 if flags == RETURNED:
                     self._open.discard(number)
                     self._returned.add(number)
-            elif flags & (FAR | LEFT) != FAR:
+            elif number not in self._answers:  # an answer after a timeout does not count
                 self._answers[number] = row
         with contextlib.suppress(LookupError, UserError):
             if (running := running_at_end(self._scan.path, self._traces.contents)) is not None:
@@ -230,13 +236,14 @@ class _TimedScan:
             self._read_ends()
         number, _, stamp, came_ns, handled_ns, _, _, target, _, flags = row
         start_ns = came_ns or handled_ns or self._times[0]
-        if not flags & (FAR | TIMER) and number >> SEQUENCE_BITS == self._sequences[0] >> SEQUENCE_BITS:
+        is_own = not (came_ns or flags & TIMER)
+        if is_own and number >> SEQUENCE_BITS == self._sequences[0] >> SEQUENCE_BITS:
             start_ns = self._times[max(0, bisect_left(self._sequences, number) - 1)]
         turn = max(0, bisect_right(self._times, handled_ns or start_ns) - 1)
         offset_ns = self._stamps[turn] - self._times[turn]
         if (trial := self._traces.trial) is not None:
             offset_ns = trial.wall_ns + trial.true_ns(self._scan.head.process, start_ns) - start_ns
-        elif stamp:
+        elif stamp and not is_own:
             start_ns = min(start_ns, (stamp & WALL_MASK) - offset_ns)
         outcome: Any = "ok"
         end_ns = self._worked.get(number, handled_ns)

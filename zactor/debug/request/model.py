@@ -119,8 +119,7 @@ class TracedRequest(msgspec.Struct):
     is_exact: bool = True
     """False if the recordings lack the request's end, so that it may have taken longer."""
 
-    def assert_invariants(self) -> None:
-        """Assert that the parts add up."""
+    def __post_init__(self) -> None:
         starts = [*(part.start_ns for part in self.parts), self.end_ns]
         assert starts == [self.start_ns, *(part.end_ns for part in self.parts)], "each part begins where one ends"
 

@@ -20,7 +20,7 @@ from zactor.debug.request.delays import DOUBT_NS, OLDER, PathParts
 from zactor.debug.request.model import PartSort
 from zactor.debug.request.processes import Located, ProcessEnd, RequestProcesses
 from zactor.debug.request.turns import ASK, UNNAMED, ProcessTurns, SeenMessage, SeenWait, TimedTurn
-from zactor.kernel.timeline import CALL, CAPACITY, FILE, ITEMS, READER, SLEEP, SYNC, THREAD
+from zactor.kernel.formats.timeline import CALL, CAPACITY, FILE, ITEMS, READER, SLEEP, SYNC, THREAD
 
 DEPTH_MAX = 80
 """The most asks that are followed within each other. A chain has at most 64, and Python's stack is limited."""

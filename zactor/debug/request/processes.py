@@ -21,7 +21,7 @@ from zactor.debug.request.model import NamedMessage
 from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage
 from zactor.debug.runlog import own_events, time_ns
 from zactor.debug.trace import Traces
-from zactor.kernel.timeline import IN_HANDLER
+from zactor.kernel.formats.timeline import IN_HANDLER
 from zactor.message import encode
 from zactor.recording.fields import TurnStart
 from zactor.recording.file import HEAD_INCARNATION, HEAD_PROCESS, INPUT, KIND, MAIL, SETTLED, TURN, EntrySearch
@@ -236,7 +236,7 @@ def ends_of(traces: Traces, process: str) -> Iterator[ProcessEnd]:
     if (trial := traces.trial) is not None:
         for hit in trial.hits:
             if hit.do == "down" and process in hit.processes:
-                yield ProcessEnd(trial.wall_ns + hit.at_ns, crash=hit.text or "a simulated fault")
+                yield ProcessEnd(trial.wall_ns + hit.at_ns, crash="a simulated fault")
     for path in traces.folder.glob("@launcher*.jsonl"):
         content = path.read_bytes()
         for event in (event for name in ENDINGS for event in own_events(content, name)):

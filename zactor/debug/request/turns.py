@@ -19,8 +19,8 @@ from zactor.debug.formatting import error_in
 from zactor.debug.hops import letters_of, whole_mailbox
 from zactor.debug.plain import decoded
 from zactor.kernel.addresses import place_in
+from zactor.kernel.formats.timeline import BATCHED, BEGUN, FINISHED, HOLDING, IN_HANDLER, QUEUED, SYNC
 from zactor.kernel.formats.wire import ACCEPTANCE, targets_of
-from zactor.kernel.timeline import BATCHED, BEGUN, FINISHED, HOLDING, IN_HANDLER, QUEUED, SYNC
 from zactor.message import SEQUENCE_BITS, Opaque
 from zactor.recording import file as entries
 from zactor.recording.entities import HANDLED, OPENED, HandledRow
@@ -33,7 +33,7 @@ RECORDS_MAX = 200_000
 """The most records that are decoded of one recording. That takes some seconds."""
 
 ASK, TIMER, UNNAMED = range(-3, 0)
-"""The sorts of waits that have no `WAITING` entry. The others are in `zactor/kernel/timeline.py`."""
+"""The sorts of waits that have no `WAITING` entry. The others are in `zactor/kernel/formats/timeline.py`."""
 
 
 class TimedTurn(msgspec.Struct, eq=False):

@@ -29,8 +29,8 @@ from zactor.errors import AskTimeout, Unhandled
 from zactor.kernel.actors.tasks import begin, call, no_answer
 from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, BatchAsk, Cell, Mail, chain_of, without_ask
 from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.timeline import BATCHED, HANDLER, IN_HANDLER, LAP_NS, QUEUED
 from zactor.kernel.formats.wire import ENDLESS_NS, SHIELDED, opaque_parts
-from zactor.kernel.timeline import BATCHED, HANDLER, IN_HANDLER, LAP_NS, QUEUED
 from zactor.kernel.tracing import enter_batch
 from zactor.kernel.versions import read_for, read_message, twin_of
 from zactor.message import BUILT_IN, Opaque, format_id

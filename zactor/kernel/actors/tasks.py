@@ -24,7 +24,7 @@ from zactor.context import Later
 from zactor.errors import Cancelled, Refused
 from zactor.kernel.actors.awaiting import wrong_await
 from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask
-from zactor.kernel.timeline import FINISHED, HANDLER, HOLDING, SUSPENDED
+from zactor.kernel.formats.timeline import FINISHED, HANDLER, HOLDING, SUSPENDED
 from zactor.kernel.tracing import enter
 from zactor.message import Envelope, Ref, format_id
 

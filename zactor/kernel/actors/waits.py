@@ -28,8 +28,8 @@ from zactor.errors import AskTimeout, DiskFailed
 from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.actors.tasks import resume
 from zactor.kernel.cell import NOTHING, Cell, DiskState, Mail, Wait
+from zactor.kernel.formats.timeline import SLEEP, STALL_NS, SYNC
 from zactor.kernel.formats.wire import ENDLESS_NS
-from zactor.kernel.timeline import SLEEP, STALL_NS, SYNC
 from zactor.message import Message, Opaque, Ref, detached, format_id, no_handler
 from zactor.tracing.current import outgoing
 from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads

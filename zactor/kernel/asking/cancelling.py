@@ -47,8 +47,8 @@ from zactor.kernel.cell import (
     mails_of,
     without_ask,
 )
+from zactor.kernel.formats.timeline import FINISHED, HANDLER
 from zactor.kernel.formats.wire import ENDLESS_NS, JOB
-from zactor.kernel.timeline import FINISHED, HANDLER
 from zactor.message import format_id
 from zactor.world import Call, InThread
 

@@ -20,6 +20,7 @@ from zactor.errors import ActorStopped, AskTimeout, Cancelled, Failure, Unhandle
 from zactor.kernel.cell import Wait
 from zactor.kernel.connections.progress import reading_time_ns
 from zactor.kernel.formats.layouts import Layout
+from zactor.kernel.formats.timeline import ITEMS
 from zactor.kernel.streaming.stream_parts import (
     ITEM_BYTES_MAX,
     PART_BYTES,
@@ -29,7 +30,6 @@ from zactor.kernel.streaming.stream_parts import (
     StreamPart,
     read_items,
 )
-from zactor.kernel.timeline import ITEMS
 from zactor.message import Opaque, format_id
 from zactor.units import format_duration
 

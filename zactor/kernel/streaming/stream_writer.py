@@ -21,6 +21,7 @@ from msgspec import Raw
 from zactor.errors import Cancelled, Refused, TooLarge
 from zactor.kernel.cell import Cell, Mail, Wait
 from zactor.kernel.formats.layouts import answer_layout
+from zactor.kernel.formats.timeline import READER
 from zactor.kernel.formats.wire import split_answer
 from zactor.kernel.streaming.stream_iterate import IterationHandle
 from zactor.kernel.streaming.stream_parts import (
@@ -35,7 +36,6 @@ from zactor.kernel.streaming.stream_parts import (
     joined,
 )
 from zactor.kernel.tap import digest_of
-from zactor.kernel.timeline import READER
 from zactor.values.codec import SCALARS, encoded
 
 if TYPE_CHECKING:

@@ -21,8 +21,8 @@ from typing import Any
 from zactor.actor import Actor
 from zactor.errors import Corrupt, DiskFull
 from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.formats.timeline import SYNC, note_wait
 from zactor.kernel.scheduler import Kernel
-from zactor.kernel.timeline import SYNC, note_wait
 from zactor.message import encode
 from zactor.stateful.durable.entries import STRIKES, Changes
 from zactor.stateful.durable.journals import Batch, Journals
