@@ -231,6 +231,8 @@ class WaterfallText:
         if room is not None:
             room -= len(lead) + len(mark)
             answer_room = min(max(room // 3, room - _width(text)), room - len(call_cut(text, 0)))
+            if _width(text) <= room and _width(answer) > answer_room:  # better one whole text than two cut ones
+                answer_room = room - _width(text)
             answer = _cut(answer, answer_room) if answer_room >= min(9, len(answer)) else ""
             text = call_cut(text, len(_cut(text, room - _width(answer))))
         return f"{lead}{text}{answer}{mark}"
