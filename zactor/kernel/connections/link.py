@@ -459,14 +459,6 @@ class PeerLink:
         self._transition("it says BYE")
         self.hold()
 
-    def stop_text(self) -> str:
-        """Return the reason with which the link is closed after a complete goodbye."""
-        return f"{self.process} has stopped"
-
-    def has_stopped(self) -> bool:
-        """Return whether the link was closed after a complete goodbye."""
-        return self.is_over and self.because == self.stop_text()
-
     def has_parted(self) -> bool:
         """Return whether both sides have said goodbye, and all frames have arrived, in both directions."""
         if self.ours != PARTING or self.theirs != LEAVING:
@@ -836,6 +828,16 @@ def objection_to_large(link: PeerLink) -> str:
     if link.protocol < LARGE_PROTOCOL and link.is_welcome:
         return f"{link.process} has zactor 0.4.0 or older, and takes at most {MESSAGE_SIZE_MAX} bytes: upgrade it"
     return ""
+
+
+def stop_text(link: PeerLink) -> str:
+    """Return the reason with which a link is closed after a complete goodbye."""
+    return f"{link.process} has stopped"
+
+
+def has_stopped(link: PeerLink) -> bool:
+    """Return whether a link was closed after a complete goodbye."""
+    return link.is_over and link.because == stop_text(link)
 
 
 def large_unsent_bytes(links: Iterable[PeerLink]) -> int:

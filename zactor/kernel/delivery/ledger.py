@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from zactor.kernel.addresses import ROUTED, WhoLeads, sort_in
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait, chain_of, lane_of_ask, sender_name
 from zactor.kernel.connections.lane import Lane
+from zactor.kernel.connections.link import has_stopped
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.formats.layouts import MARK
@@ -209,7 +210,7 @@ class DeadLetterCounts:
         link = kernel.peers.link_to(target)
         if reason == "peer lost" and link is not None and link.process in kernel.peers.warned_of and not link.is_over:
             return "info"
-        has_parted = link is not None and (link.is_leaving or link.has_stopped())
+        has_parted = link is not None and (link.is_leaving or has_stopped(link))
         is_stopping = kernel.stopping.stops or (
             self.is_on and all(cell.linked is None for cell in kernel.cells.values())
         )

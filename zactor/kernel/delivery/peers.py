@@ -41,6 +41,7 @@ from zactor.kernel.connections.link import (
     PeerLink,
     SessionLost,
     objection_to_large,
+    stop_text,
 )
 from zactor.kernel.connections.loans import SHARED
 from zactor.kernel.connections.slow_links import SlowArrival, arrived_bytes, cannot_beat
@@ -671,7 +672,7 @@ class Peers:
         if link.say_bye(kernel.hlc):
             kernel.shipped += link.flush(self.ship, kernel.now_ns)
         if link.has_parted():
-            stops = link.stop_text()
+            stops = stop_text(link)
             for wait in self._asks_of(link):
                 kernel.settle(wait, None, ActorStopped(stops))
             self._let_go(link, stops, is_over=True)  # until the next book: a HELLO would get no answer
