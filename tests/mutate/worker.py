@@ -234,8 +234,9 @@ def main(mutant: str, cpu_s_max: str, wall_s_max: str, probe_count: str, *files:
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)
     _end_after(float(cpu_s_max), float(wall_s_max))
+    os.environ["PYTEST_TIMEOUT"] = "0"  # it would take the timer of `_end_after`
     return pytest.main(
-        [*OPTIONS.split(), "--timeout=0", *files], [Worker(importlib.import_module("_mutate_probe"), requests, answers)]
+        [*OPTIONS.split(), *files], [Worker(importlib.import_module("_mutate_probe"), requests, answers)]
     )
 
 
