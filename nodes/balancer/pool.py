@@ -357,10 +357,12 @@ class WorkerPool:
         worker.is_giving_back = False
         if is_begun:
             begun_ns = sent_ns if worker.is_parallel else max(sent_ns, worker.freed_ns)
-            worker.freed_ns = now_ns
             is_in_time = is_answered and now_ns <= request.deadline_ns
             if request.deadline_ns and (is_in_time or has_expired(request, now_ns)):
                 self.lateness.count(request, begun_ns, now_ns, is_in_time=is_in_time)
+                if worker.wariness or not is_in_time:
+                    worker._adjust_wariness(request, begun_ns, is_in_time=is_in_time)
+            worker.freed_ns = now_ns
         return sent_ns
 
     # --- rests

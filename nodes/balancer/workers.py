@@ -41,6 +41,11 @@ LAST_SHARE = 0.02
 DEVIATION_SHARE = 1 / 8
 """The weight of the newest sample in the mean deviation. Only `least_ns` reads it, for users' policies."""
 
+WARINESS_STEP = 1 / 8
+WARINESS_MAX = 7 / 8
+WARINESS_FALL = WARINESS_STEP / 16
+"""A request that is late after it has waited raises a worker's wariness by a step, and a timely answer lowers it."""
+
 FAST_NS = 500_000
 """A serial worker with a shorter service time is *fast*. A pick and a measurement for each of its requests would be
 most of the balancer's work."""
@@ -177,6 +182,7 @@ class PoolWorker:
         "struck_ns",
         "trip_ns",
         "waits_for_batch",
+        "wariness",
         "weight",
     )
 
@@ -203,6 +209,7 @@ class PoolWorker:
         self.sampled_ns = -1  # the same time, if most further answers at that time need no measurement
         self.execution_ns = 0.0
         self.deviation_ns = 0.0  # the mean deviation of the service time
+        self.wariness = 0.0  # the safety margin as a share of a request's timeout; only users' policies need it
         self.trip_ns = 0  # the round trip of a linked worker when it joined
         self.freed_ns = 0  # when the last request that the worker had begun has left it
         self.latencies = [0] * BUCKETS
@@ -322,12 +329,28 @@ class PoolWorker:
         return count * self.execution_ns - 2 * self.deviation_ns * math.sqrt(count) - spent_ns
 
     def time_for_ns(self, request: Request, now_ns: int) -> float:
-        """Return the time that is left until a request's deadline."""
-        return request.deadline_ns - now_ns
+        """Return the time that is left until a request's deadline.
+
+        If the worker has recently missed deadlines, a safety margin is subtracted.
+        """
+        timeout_ns = request.deadline_ns - request.arrived_ns
+        is_outdated = not self.held and now_ns - self.freed_ns > timeout_ns  # else a policy might avoid it for good
+        return request.deadline_ns - now_ns - (0 if is_outdated else self.wariness * timeout_ns)
 
     def is_late_for(self, request: Request, now_ns: int) -> bool:
         """Return whether the worker would very probably miss the deadline of a request that is sent now."""
-        return self.least_ns(request, now_ns) > self.time_for_ns(request, now_ns)
+        # With widely spread service times `least_ns` is near 0, so the wariness also counts a share of the mean.
+        ahead_ns = 0 if self.is_parallel else self.execution_ns * len(self.held)
+        return max(self.least_ns(request, now_ns), self.wariness * ahead_ns) > self.time_for_ns(request, now_ns)
+
+    def _adjust_wariness(self, request: Request, begun_ns: int, *, is_in_time: bool) -> None:
+        """Count the end of a request that the worker began at `begun_ns`. Call this before `freed_ns` changes."""
+        timeout_ns = request.deadline_ns - request.arrived_ns
+        if is_in_time:
+            was_idle = begun_ns - self.freed_ns > timeout_ns
+            self.wariness = 0.0 if was_idle else max(0.0, self.wariness - WARINESS_FALL)
+        elif begun_ns - request.arrived_ns > timeout_ns // 10:
+            self.wariness = min(WARINESS_MAX, self.wariness + WARINESS_STEP)
 
     def observe(self, sent_ns: int, now_ns: int) -> None:
         """Record that the worker has answered a request that was sent at `sent_ns`.

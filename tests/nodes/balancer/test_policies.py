@@ -132,3 +132,18 @@ def test_an_overdue_request_makes_its_worker_late_at_once_and_hardly_slow_afterw
     assert [worker.expected_ns(now_ms * MS_NS) / MS_NS for now_ms in (100, 101, 150)] == [2, 2, 51]
     worker.observe(100 * MS_NS, 10_000 * MS_NS)
     assert MS_NS < worker.execution_ns < 1.1 * MS_NS
+
+
+def test_a_policy_sees_a_safety_margin_for_a_while_after_a_missed_deadline() -> None:
+    world = World(workers=1)
+    late = world.admit(deadline_ms=80)
+    world.act(40)
+    world.now_ns += 50 * MS_NS
+    world.answer(late)
+    worker = world.worker(late)
+    request = world.admit(deadline_ms=80)
+
+    assert worker.time_for_ns(request, world.now_ns) == 70 * MS_NS
+    assert worker.is_late_for(request, world.now_ns + 75 * MS_NS)
+    world.now_ns += 100 * MS_NS
+    assert worker.time_for_ns(world.admit(deadline_ms=80), world.now_ns) == 80 * MS_NS
