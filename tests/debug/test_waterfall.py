@@ -58,3 +58,12 @@ def test_answers_keep_their_secrets_and_fields_stay_text(tmp_path):
 
     assert "and answered ***" in text
     assert text.replace("\n", "").isprintable()
+
+
+def test_the_sibling_behind_which_the_path_has_waited_keeps_its_row(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    calls = tuple(Plan("b", "sleep" if index == 6 else "") for index in range(12))
+    request = run.read(run.work(Plan("a", calls=calls, is_parallel=True)))
+
+    assert request.reasons[0].part.sort == "mailbox"
+    assert request.reasons[0].part.message.id in [row.message.hop.id for row in folded(request).rows]

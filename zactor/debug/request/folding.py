@@ -65,6 +65,9 @@ class _Folds:
                 self._failures.setdefault(_likeness(each), index)
         self._asked = {self._first, next(i for i, each in enumerate(messages) if each.hop.id == request.asked)}
         self._large = {index for index, each in enumerate(messages) if each.path_ns >= large_ns}
+        named = (each.part.message for each in request.reasons if each.count == 1 and each.span_ns >= large_ns)
+        culprits = {(each.id, each.node) for each in named if each}  # the path may have waited behind a sibling
+        self._large |= {index for index, each in enumerate(messages) if (each.hop.id, each.hop.target) in culprits}
         self._needed = self._asked | self._large | set(self._failures.values())
         self._leads_to_needed = set(self._needed)
         for index in reversed(range(len(messages))):
