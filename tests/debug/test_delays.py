@@ -11,6 +11,7 @@ import pytest
 
 from tests.debug.planted import DELAY_NS, DELAY_S, Plan, PlantedRun, Work, Worker
 from zactor import Actor, Message, method, on
+from zactor.cli.commands.trace import trace
 from zactor.debug.request.listing import kinds_of, requests_in
 from zactor.debug.request.reading import read_request
 from zactor.debug.trace import Traces
@@ -208,3 +209,20 @@ def test_an_older_recording_has_no_exact_time():
 
     assert (request.subject.fate, request.is_exact) == ("answered", False)
     assert {part.sort for part in request.parts} <= {"way", "unknown"}
+
+
+def test_the_list_of_an_older_run_says_that_its_times_may_be_too_short(capsys):
+    trace(run=str(Path(__file__).parent / "format-1"))
+
+    assert "may have taken longer" in capsys.readouterr().err
+
+
+def test_an_attempt_brings_its_request_but_not_the_ticks_of_the_balancer(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"}, balancer="front")
+    whole = run.read(run.work(Plan("front", "sleep")))
+    root, attempt = (each.hop.id for each in whole.messages if each.hop.wire == Work.wire)
+
+    request = read_request(run.traces(), root, attempt)
+
+    assert any(each.hop.is_timer for each in whole.messages)
+    assert [each.hop.id for each in request.messages] == [root, attempt]

@@ -59,12 +59,14 @@ from zactor.recording.file import (
     ACTOR,
     HEAD,
     HEAD_ABOUT,
+    HEAD_FORMAT,
     HEAD_INCARNATION,
     HEAD_PROCESS,
     INPUT,
     INPUT_TAG,
     INPUT_VALUES,
     KIND,
+    OLDEST_FORMAT,
     RECEIVED,
     SENT,
     SETTLED,
@@ -134,6 +136,10 @@ class Traces:
         """Return the readable recordings of a process, or of all. The newest incarnation comes first."""
         heads = sorted(self._heads, key=lambda each: (-each[1][HEAD_INCARNATION], is_first(each[0])))
         return [path for path, head in heads if process in (None, head[HEAD_PROCESS])]
+
+    def lacks_times(self) -> bool:
+        """Return whether a recording is of the format that does not have the ends of turns."""
+        return any(head[HEAD_FORMAT] == OLDEST_FORMAT for _, head in self._heads)
 
     def is_continued(self, file: EntrySearch) -> bool:
         """Return whether a recording was put aside for its first failure, while its process went on in another."""

@@ -134,6 +134,8 @@ def trace(
     if ":" in message:
         _trace_entity(traces, message, form)
         return
+    if (slowest or not (message or failed)) and traces.lacks_times():
+        say("an older zactor did not record the ends of turns, so requests may have taken longer than is shown")
     if slowest or failed:
         number = _chosen(traces, message, conditions, slowest=slowest, failed=failed)
     elif message:

@@ -164,7 +164,7 @@ class CriticalPath(PathParts):
             self.after_end(turns, floor_ns, ask.target)
             if turns.running is not None:
                 self.work(turns, max(floor_ns, turns.now_ns), ask.target)
-        why = "no recording shows that it arrived" if ask.peer else "the connection was not open"
+        why = "no recording shows what happened there" if ask.peer else "the connection was not open"
         self.add(floor_ns, "unknown", ask.target, detail=why)
 
     # --- a handler, from its first turn to its end

@@ -37,6 +37,10 @@ def read_request(traces: Traces, root: int, number: int) -> TracedRequest:
     while (cause := hops.get(subject.cause)) and cause.wire == subject.wire and cause.id != subject.id:
         if not traces.contents.forwards(cause.target, cause.wire):
             break
+        # The other attempts belong to this one. The ticks that the balancer happened to start do not.
+        cause.effects = [
+            each for each in cause.effects if not each.is_timer or any(hop.wire == cause.wire for _, hop in walk(each))
+        ]
         subject = cause
     rows = list(walk(line_to(hops, subject.id)))
     first = next(index for index, (_, hop) in enumerate(rows) if hop.id == subject.id)
