@@ -396,6 +396,14 @@ _UNNAMED: Any = ...
 """The name of an event that is given by keyword, as in `self.log.info(event="started")`."""
 
 
+def _formatted(event: str, args: tuple[object, ...]) -> str:
+    """Put %-arguments into an event's name. As in `logging`, arguments that do not fit raise no error."""
+    try:
+        return str(event) % (args[0] if len(args) == 1 and isinstance(args[0], dict) else args)
+    except (TypeError, ValueError, KeyError, OverflowError) as error:
+        return f"{event} (its arguments do not fit: {error})"
+
+
 class Log:
     """An actor's log, `self.log`. Each event has a name and fields: `self.log.info("became_leader", term=4)`.
 
@@ -406,7 +414,8 @@ class Log:
     configure these libraries, the configuration applies to the whole process:
 
     - Your log level, filters and structlog processors work as usual.
-    - Your structlog processors also process the events of `self.log`, except in tests and simulations.
+    - Your structlog processors also process the events of `self.log`, and `handler_failed`. Simulations skip them,
+      and so do tests without the pytest setting `zactor_logging`.
     - If your formatter writes JSON, that JSON becomes the event's fields.
     - If your formatter changes the logged text, the new text becomes the event's name.
     - A `logging` handler that writes elsewhere, such as to a file, works as usual. It gets nothing from `self.log`.
@@ -433,25 +442,82 @@ class Log:
         """Whether debug events are logged. Check this before you compute expensive fields for a debug event."""
         return self._cell.kernel.log_debug
 
-    def debug(self, event: str = _UNNAMED, /, **fields: Any) -> None:
+    def debug(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a detail that helps to debug the actor. The event is written only if `has_debug` is true."""
-        self._write("debug", event, fields)
+        self._write("debug", _formatted(event, args) if args else event, fields)
 
-    def info(self, event: str = _UNNAMED, /, **fields: Any) -> None:
+    def info(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a normal event that is worth knowing about, such as a change of state."""
-        self._write("info", event, fields)
+        self._write("info", _formatted(event, args) if args else event, fields)
 
-    def warning(self, event: str = _UNNAMED, /, **fields: Any) -> None:
+    def warning(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a problem that somebody should look at."""
-        self._write("warning", event, fields)
+        self._write("warning", _formatted(event, args) if args else event, fields)
 
-    def error(self, event: str = _UNNAMED, /, **fields: Any) -> None:
+    def error(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a failure."""
-        self._write("error", event, fields)
+        self._write("error", _formatted(event, args) if args else event, fields)
 
-    def exception(self, event: str = _UNNAMED, /, **fields: Any) -> None:
+    def exception(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a failure with the exception that is being handled, as the fields `error` and `traceback`."""
-        self.error(event, **{"exc_info": True} | fields)
+        self.error(event, *args, **{"exc_info": True} | fields)
+
+    def critical(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Log a grave failure, with the level `error` and the field `critical=true`."""
+        self.error(event, *args, **fields | {"critical": True})
+
+    warn = warning
+    fatal = critical
+    msg = info
+
+    def log(self, level: int, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Log an event at a numeric level of `logging`, such as `logging.INFO`."""
+        methods = (self.debug, self.debug, self.info, self.warning, self.error, self.critical)  # levels 0, 10, ..., 50
+        methods[min(max(level, 0), 50) // 10](event, *args, **fields)
+
+    async def adebug(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Do the same as `debug`, for code that awaits its logger."""
+        self.debug(event, *args, **fields)
+
+    async def ainfo(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Do the same as `info`, for code that awaits its logger."""
+        self.info(event, *args, **fields)
+
+    async def awarning(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Do the same as `warning`, for code that awaits its logger."""
+        self.warning(event, *args, **fields)
+
+    async def aerror(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Do the same as `error`, for code that awaits its logger."""
+        self.error(event, *args, **fields)
+
+    async def aexception(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Do the same as `exception`, for code that awaits its logger."""
+        self.exception(event, *args, **fields)
+
+    async def acritical(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Do the same as `critical`, for code that awaits its logger."""
+        self.critical(event, *args, **fields)
+
+    def get_effective_level(self) -> int:
+        """Return the lowest level that is written: `logging.DEBUG` or `logging.INFO`."""
+        return 10 if self.has_debug else 20
+
+    def is_enabled_for(self, level: int) -> bool:
+        """Return whether events of a numeric level of `logging` are written."""
+        return level >= self.get_effective_level()
+
+    def new(self, /, **fields: Any) -> BoundLog:
+        """Return a log that adds only these fields, and none that were bound before."""
+        return BoundLog(self._cell, fields)
+
+    def unbind(self, *names: str) -> BoundLog:
+        """Return a log that no longer adds the fields with these names to its events."""
+        return self.bind().unbind(*names)
+
+    def try_unbind(self, *names: str) -> BoundLog:
+        """Do the same as `unbind`, which also ignores names that are not bound."""
+        return self.unbind(*names)
 
     def bind(self, /, **fields: Any) -> BoundLog:
         """Return a log that adds these fields to each of its events: `log = self.log.bind(order=17)`."""

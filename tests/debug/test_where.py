@@ -52,7 +52,7 @@ def test_a_dot_leads_into_a_field_or_is_a_part_of_its_name() -> None:
         check_fields([WhereCondition("items.sk=a")], set(paths_in(fields)), "no event has a")
 
 
-@pytest.mark.parametrize("text", ["order", "=17", "order!=17", "order>=17", "order==17"])
+@pytest.mark.parametrize("text", ["order", "=17", ">17", "order==17"])
 def test_another_form_is_refused(text: str) -> None:
     with pytest.raises(UserError, match="--where takes FIELD=VALUE"):
         WhereCondition(text)
@@ -93,3 +93,13 @@ def test_the_secrets_of_settings_stay_masked_however_many_are_revealed() -> None
         masking.hide(f"<{number:04}>")
 
     assert masking.masked_text("of a setting <0000> <0001>") == "*** <0000> ***"
+
+
+@pytest.mark.parametrize(
+    ("fits", "misses"),
+    [("t_s>=100ms", "t_s>100ms"), ("n_bytes < 1KiB", "n_bytes<1000"), ("ids!=3", "ids!=2"), ("a<b=x", "other!=1")],
+)
+def test_values_are_compared_in_the_unit_of_their_field(fits: str, misses: str) -> None:
+    fields = {"t_s": 0.1, "n_bytes": 1000, "ids": [1, 2], "a<b": "x"}
+    assert WhereCondition(fits).holds(fields)
+    assert not WhereCondition(misses).holds(fields)

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import operator
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Any
@@ -15,6 +17,7 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
+from zactor.units import parse_duration, parse_size
 from zactor.values.text import did_you_mean, word
 
 FIELDS_SHOWN = 20
@@ -27,14 +30,21 @@ _WORDS = {"true": True, "false": False, "null": None, "none": None}
 
 _NOTHING = object()
 
+_ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_UNIT_NS = {"ns": 1, "us": 10**3, "ms": 10**6, "s": 10**9}
+
 
 class WhereCondition:
     """A parsed `--where FIELD=VALUE`. Raises `UserError` for a text of another form."""
 
     def __init__(self, written: str) -> None:
-        field, equals, self._text = written.partition("=")
+        # The first `=` decides, so `a<b=1` is about the field `a<b`.
+        parts = re.split("([!<>]?=)" if "=" in written else "([<>])", written, maxsplit=1)
+        field, sign, text = parts if len(parts) > 1 else ["", "", ""]
+        self._sign: str = sign
+        self._text: str = text
         self.field = field.strip()
-        if not equals or not self.field or self.field[-1] in "!<>" or self._text[:1] == "=":
+        if not self.field or self.field[-1] in "!<>" or self._text[:1] == "=":
             raise UserError(f"--where takes FIELD=VALUE, such as order=17, found {word(written)}")
         self._texts = {self._text}
         self._json: Any = _NOTHING
@@ -47,25 +57,48 @@ class WhereCondition:
         with contextlib.suppress(InvalidOperation):
             number = Decimal(self._text)
             self._number = number if number.is_finite() else _NOTHING
+        if self._number is _NOTHING and self._sign in _ORDERS:
+            self._number = self._amount()
+        elif self._number is _NOTHING and self._sign == "!=":
+            with contextlib.suppress(UserError):
+                self._number = self._amount()
+
+    def _amount(self) -> Decimal:
+        """Return a value such as `5ms` in the unit with which the field's name ends. Raises `UserError`."""
+        unit = re.split("[_.]", self.field)[-1]
+        if unit == "bytes":
+            return Decimal(parse_size(self._text.strip()))
+        if unit in _UNIT_NS:
+            return Decimal(parse_duration(self._text.strip())) / _UNIT_NS[unit]
+        raise UserError(f"--where {self}: give a number; a unit needs a field that ends in _ns, _us, _ms, _s or _bytes")
 
     def __str__(self) -> str:
-        return f"{self.field}={self._text}"
+        return f"{self.field}{self._sign}{self._text}"
 
     def written_words(self) -> list[str]:
         """Return texts that must occur in the JSON of any matching event. Lines without them need not be decoded."""
         is_whole_number = self._text.isdecimal() and self._text[0] != "0" and len(self._text) < FLOAT_DIGITS
         is_text = self._number is self._word is self._json is _NOTHING
-        return [self.field, self._text] if is_whole_number or is_text else [self.field]
+        return [self.field, self._text] if self._sign == "=" and (is_whole_number or is_text) else [self.field]
 
     def holds(self, fields: Mapping[str, Any]) -> bool:
         """Return whether `fields` has the condition's field with a matching value."""
         value = fields.get(self.field, _NOTHING)
+        if self._sign == "!=":
+            values = list(_values_at(fields, self.field))
+            return bool(values) and not any(map(self._fits, values))
         if value is not _NOTHING:
             return self._fits(value)
         return "." in self.field and any(map(self._fits, _values_at(fields, self.field)))
 
     def _fits(self, value: Any) -> bool:
         kind = value.__class__
+        if self._sign in _ORDERS:
+            if kind is list:
+                return any(map(self._fits, value))
+            with contextlib.suppress(InvalidOperation):  # the value is no number
+                return bool(_ORDERS[self._sign](Decimal(str(value)), self._number))
+            return False
         if kind is str:
             return value in self._texts
         if kind is int or kind is Decimal:

@@ -47,6 +47,9 @@ class LogOutlet(Protocol):
     ) -> tuple[str, dict[str, Any]] | None:
         """Return name and fields of an event after the processors, or None if one of them drops it."""
 
+    def processed_failure(self, node: str, fields: dict[str, Any]) -> dict[str, Any]:
+        """Return the fields of `handler_failed` after the processors, with those that the handler has bound."""
+
 
 outlet: LogOutlet | None = None
 """The outlet of this process, while events of libraries are captured (`zactor.debug.capture`)."""
@@ -97,6 +100,8 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         if processed is None:
             return
         event, fields = processed
+    elif not is_own and event == "handler_failed" and outlet is not None and outlet.has_processors:
+        fields = outlet.processed_failure(cell.name, fields)
     if is_own and (not isinstance(event, str) or event in OWN_EVENTS):  # the log has the value of an enum as a text
         fields = fields | {BY_USER: True}
     if write is not None:  # a replay runs no thread, so the event of a thread is no output

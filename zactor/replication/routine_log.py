@@ -18,10 +18,10 @@ class RoutineLog(Log):
 
     __slots__ = ()
 
-    def info(self, event: str = "", /, **fields: object) -> None:
+    def info(self, event: str = "", /, *args: object, **fields: object) -> None:
         """Log a routine event. Unlike with `debug`, the world always gets the event: simulations count these events."""
-        if event in NOTABLE:
-            super().info(event, **fields)
+        if event in NOTABLE or args:
+            super().info(event, *args, **fields)
             return
         kernel = self._cell.kernel
         kernel.world.log("debug", self._cell.name, event, stamps(kernel.hlc, kernel.current) | fields)

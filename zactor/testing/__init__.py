@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from zactor import moved
-from zactor.testing import unasked
+from zactor.testing import log_setting, unasked
 from zactor.values.phrases import plural
 
 if TYPE_CHECKING:
@@ -67,12 +67,13 @@ _FOLDERS: pytest.StashKey[pytest.TempPathFactory] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add `--zactor-seeds`, `--zactor-seed`, and the setting `zactor_strict`."""
+    """Add `--zactor-seeds`, `--zactor-seed`, and the settings `zactor_strict` and `zactor_logging`."""
     strict = (
         "fail a test if a handler raises with no asker to report to, or if a value of a wrong type is sent within a "
         "process"
     )
     parser.addini("zactor_strict", strict, type="bool", default=False)
+    parser.addini("zactor_logging", "show self.log to processors, capture_logs and caplog", type="bool", default=False)
     group = parser.getgroup("zactor", "actors in a simulated world")
     group.addoption(
         "--zactor-seeds",
@@ -101,6 +102,11 @@ def pytest_configure(config: pytest.Config) -> None:
         unasked.is_strict = config.getini("zactor_strict")
     except (TypeError, ValueError) as problem:
         raise pytest.UsageError(f"the option zactor_strict must be true or false ({problem})") from None
+    config.add_cleanup(functools.partial(setattr, log_setting, "is_on", log_setting.is_on))
+    try:
+        log_setting.is_on = config.getini("zactor_logging")
+    except (TypeError, ValueError) as problem:
+        raise pytest.UsageError(f"the option zactor_logging must be true or false ({problem})") from None
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

@@ -22,7 +22,7 @@ from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
 from zactor.clients.tracebacks import attach_traceback
 from zactor.debug import capture
-from zactor.debug.capture.listeners import InTurns
+from zactor.debug.capture.listeners import InLoggingTest, InTurns
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.caller import watch_received_failures, watch_unasked_failures
 from zactor.kernel.cell import Cell
@@ -33,6 +33,7 @@ from zactor.plugins.registry import did_you_mean, find
 from zactor.sim.escapes import SimulationEscape, StandIns
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.launcher import fill
+from zactor.testing import log_setting
 from zactor.testing.invariants import StageInvariants
 from zactor.testing.probe import Answer, Listener, Probe, StageStream, also_named, name_of
 from zactor.testing.stateful_nodes import staged_entities
@@ -98,7 +99,7 @@ class Stage(RunCalls):
         self._sharded: dict[str, list[Instance]] = {}  # the nodes with keys or copies
         self._environments: dict[str, dict[str, str]] = {}  # of the instances of topologies
         self._subscriptions: dict[str, dict[str, Interests]] = {}  # by subscriber, and then by publisher
-        self._libraries = InTurns(is_simulated=True, echoes=True)
+        self._libraries = InLoggingTest() if log_setting.is_on else InTurns(is_simulated=True, echoes=True)
         self._is_running = False
         self._escapes: list[str] = []  # `__enter__` puts the list of `guard` here, which the guard fills
         self._logs_debug: set[str] = set()  # the nodes whose processes keep debug events

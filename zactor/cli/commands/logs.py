@@ -6,6 +6,7 @@ import fnmatch
 import re
 import sys
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
@@ -92,6 +93,17 @@ def logs(
             help="Only the events of this message id, with its causes and effects, or of this trace id.",
         ),
     ] = None,
+    tail: Annotated[
+        int | None, typer.Option("--tail", metavar="N", min=0, help="Only the last N events so far.")
+    ] = None,
+    excluded: Annotated[
+        list[str] | None,
+        typer.Option("--exclude", metavar="NAME", help="Leave out events with this name or pattern; repeatable."),
+    ] = None,
+    context: Annotated[
+        int, typer.Option("-C", "--context", metavar="N", min=0, help="Also show N events before and after each match.")
+    ] = 0,
+    named_node: Annotated[str | None, typer.Argument(metavar="[NODE]", help="Only this node, as with -n.")] = None,
 ) -> None:
     """Show what the nodes of a run have logged and printed.
 
@@ -100,12 +112,19 @@ def logs(
     field names as --json prints them, such as `delay_ns`. Naming a field that no event has is an error. --grep takes
     plain text, not a regular expression, and also searches tracebacks.
 
+    --where also takes `!=`, `<`, `<=`, `>` and `>=`, with units: `--where 'delay_ns>5ms'`. An event without the field
+    never matches. --context shows only the chosen nodes, and no event of --exclude. --tail counts those events, too.
+
     --trace takes the id of a message, the id of a W3C trace, or a `traceparent`. In a long chain of causes, it includes
     the first cause and the last 20. For a request that came from outside the topology, the logs are enough. For a later
     message of that request, --trace needs the recordings to find its effects.
     """
     if level not in LEVELS:
         raise UserError(f"--level takes {', '.join(LEVELS)}, not {level!r}")
+    if named_node is not None:
+        if node not in (None, named_node):
+            raise UserError(f"logs takes one node or pattern, but got {named_node} and -n {node}; leave one out")
+        node = named_node
     conditions = [WhereCondition(each) for each in fields or ()]
     trace_id = trace_id_in(trace or "")
     number = None if trace is None or trace_id else parse_id(trace)
@@ -116,16 +135,30 @@ def logs(
     times = RunTimes(where)
     span = times.span(since, until, follows=follow)
     tests = [each.holds for each in conditions] + _tests(node, level, times, span, names or (), grep)
+    scope = _tests(node, LEVELS[0], times, TimeSpan(), (), None) if context else []
+    if excluded:
+        is_excluded = _name_test(excluded)
+        scope.append(lambda event: not is_excluded(event))
     request = None if number is None else _TraceFilter(where, number)
     may_fit = None if request else _line_filter(conditions, names or (), grep)
     if trace_id:
         tests.append(lambda event: event.get("trace_id") == trace_id)
         may_fit = _line_filter(conditions, names or (), trace_id)
+    if request is not None:
+        tests.insert(0, request.has)
+    surroundings = _EventContext(context, tests)
+    if context:
+        may_fit = None
     say_starts(log_starts(where), span.first_ns)
     # The id of a message means nothing in another run.
     for events in _followed(home, where, may_fit, run == "latest" and not request) if follow else _all(where, may_fit):
-        for test in tests if request is None else (request.has, *tests):
+        for test in scope if context else scope + tests:
             events = filter(test, events)
+        if context:
+            events = surroundings.select(events)
+        if tail is not None:
+            events = deque(events, tail)
+            tail = None  # --follow shows all later events
         stream = sys.stdout if as_json else unguarded(sys.stdout)
         stream.writelines(screen.lines(events, times))
         sys.stdout.flush()
@@ -185,20 +218,25 @@ def _tests(
 ) -> list[Callable[[Event], bool]]:
     """Return a filter of log events for each option of `logs` that is given, the cheap filters first."""
     wanted = LEVELS[LEVELS.index(level) :]
-    patterns = [name for name in names if "*" in name]
-
-    def has_name(event: Event) -> bool:
-        name = str(event.get("event"))
-        return name in names or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
-
     tests: list[tuple[object, Callable[[Event], bool]]] = [
-        (names, has_name),
+        (names, _name_test(names)),
         (level != LEVELS[0], lambda event: event.get("level", level) in wanted),
         (span != TimeSpan(), lambda event: span.has(times.at_ns(event))),
         (node is not None, lambda event: is_like(node_of(event), node)),
         (grep, lambda event: (grep or "") in _searched(event)),
     ]
     return [test for is_given, test in tests if is_given]
+
+
+def _name_test(names: Sequence[str]) -> Callable[[Event], bool]:
+    """Return a test of whether an event has one of these names, which may be patterns."""
+    patterns = [name for name in names if "*" in name]
+
+    def has_name(event: Event) -> bool:
+        name = str(event.get("event"))
+        return name in names or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
+
+    return has_name
 
 
 def _searched(event: Event) -> str:
@@ -226,6 +264,29 @@ def _line_filter(
         return True
 
     return may_fit if needed or searched else None
+
+
+class _EventContext:
+    """Selects the events that pass all tests, and `count` events before and after each, also across batches."""
+
+    def __init__(self, count: int, tests: Sequence[Callable[[Event], bool]]) -> None:
+        self._count = count
+        self._tests = tests
+        self._before: deque[Event] = deque(maxlen=count)
+        self._left_after = 0
+
+    def select(self, events: Iterable[Event]) -> Iterator[Event]:
+        for event in events:
+            if all(test(event) for test in self._tests):
+                yield from self._before
+                self._before.clear()
+                self._left_after = self._count
+                yield event
+            elif self._left_after:
+                self._left_after -= 1
+                yield event
+            else:
+                self._before.append(event)
 
 
 class _EventFormatter:

@@ -325,6 +325,7 @@ pythonpath = ["."]
 testpaths = ["tests"]
 addopts = ["-ra"]
 zactor_strict = true # a test fails if a handler raises and nobody asked
+zactor_logging = true # processors, capture_logs and caplog see self.log
 
 [tool.mypy]
 strict = true

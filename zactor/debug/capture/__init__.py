@@ -15,7 +15,8 @@ import contextlib
 import sys
 from collections.abc import Iterator
 
-from zactor.debug.capture import chains, listeners, records
+from zactor.debug.capture import chains, handler_failures, listeners, records
+from zactor.debug.capture.fields import Fields
 from zactor.debug.capture.listeners import LogListener
 from zactor.kernel import events
 
@@ -27,9 +28,20 @@ class _Outlet:
     """
 
     def __init__(self, listener: LogListener) -> None:
+        is_test = isinstance(listener, listeners.InLoggingTest)
         self.beside = listener.beside
-        self.processed = chains.processed
-        self.has_processors = "structlog" in sys.modules
+        self.processed = _processed_in_test if is_test else chains.processed
+        self.processed_failure = handler_failures.processed_failure
+        self.has_processors = is_test or "structlog" in sys.modules
+
+
+def _processed_in_test(level: str, node: str, event: str, fields: Fields) -> tuple[str, Fields] | None:
+    """Process an event of `self.log`, and show the result to `capture_logs` and `caplog`."""
+    found = chains.processed(level, node, event, fields)
+    if found is not None:
+        chains.show_to_capture_logs(level, *found)
+        records.show_to_handlers(level, node, *found)
+    return found
 
 
 def listen(listener: LogListener) -> None:

@@ -262,6 +262,8 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
                 found = processor(logger, level, found)
             for last in processors[-1:]:
                 found = _finished(last, logger, level, found)
+                if last is _structlog.stdlib.ProcessorFormatter.wrap_for_formatter:
+                    found = _through_console_formatter(logger, level, found)
         found = _named(found, processors)
         own = {key: found.pop(key) for key in fields if key in found}  # `event_of` takes `message` for a name
         _, name, added = event_of(number_of(level), found, event)
@@ -271,6 +273,31 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
     except Exception as error:  # leave the fields out, since the failed processor may have had to hide passwords
         return event, {"log_error": repr(error)}
     return name, own | added
+
+
+def _through_console_formatter(logger: Any, level: str, fields: Fields) -> Fields:
+    """Return the fields after the `ProcessorFormatter` of a logger's console handler. No handler gets the event."""
+    if not isinstance(logger, logging.Logger):
+        return fields
+    frame = _caller()
+    code = frame.f_code
+    extra = {"_logger": logger, "_name": level}  # as `wrap_for_formatter` marks its records
+    record = logger.makeRecord(
+        logger.name, number_of(level), code.co_filename, frame.f_lineno, fields, (), None, code.co_name, extra
+    )
+    for each in listeners.up_from(logger):
+        for handler in filter(listeners.writes_to_console, each.handlers):
+            if (found := through_formatter(record, handler.formatter)) is not None:
+                return found
+    return fields
+
+
+def show_to_capture_logs(level: str, event: str, fields: Fields) -> None:
+    """Give an event of `self.log` to structlog's `capture_logs`, if that is active."""
+    for last in _structlog.get_config()["processors"][-1:] if _structlog else ():
+        if isinstance(last, _structlog.testing.LogCapture):
+            with contextlib.suppress(_structlog.DropEvent):
+                last(None, level, fields | {"event": event})
 
 
 @contextlib.contextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import sys
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
@@ -75,6 +76,20 @@ def is_console(stream: Any) -> bool:
         return stream is sys.stdout or stream is sys.stderr
 
 
+def writes_to_console(handler: logging.Handler) -> bool:
+    """Return whether a handler writes to standard output or standard error."""
+    if isinstance(handler, logging.StreamHandler):
+        return is_console(handler.stream)
+    return is_console(getattr(getattr(handler, "console", None), "file", handler))  # the handler of rich
+
+
+def up_from(logger: logging.Logger | None) -> Iterator[logging.Logger]:
+    """Yield a logger, and those to which it passes its records."""
+    while logger is not None:
+        yield logger
+        logger = logger.parent if logger.propagate else None
+
+
 class InTurns:
     """The listener for worlds without threads. An event belongs to the actor whose turn is running."""
 
@@ -102,3 +117,10 @@ class InTurns:
     def beside(self, cell: Cell) -> Write | None:  # noqa: ARG002
         """Return None, since a world without threads has no code that logs outside of a turn."""
         return None
+
+
+class InLoggingTest(InTurns):
+    """The listener of a stage under `zactor_logging`: processors, `capture_logs` and `caplog` see `self.log`."""
+
+    def __init__(self) -> None:
+        super().__init__(is_simulated=False, echoes=True)

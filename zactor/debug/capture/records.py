@@ -24,13 +24,12 @@ from __future__ import annotations
 import functools
 import logging
 import os
-from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Any
 
 from zactor.debug.capture import chains, listeners
-from zactor.debug.capture.fields import Fields, as_rendered, event_of, with_given_level
-from zactor.debug.capture.listeners import Write
+from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
+from zactor.debug.capture.listeners import Write, up_from, writes_to_console
 from zactor.kernel import events
 from zactor.tracing.failures import FAILURES_LOGGER
 from zactor.values.event_names import renamed
@@ -92,7 +91,7 @@ reaches a console handler from the queue, this flag keeps it from becoming a sec
 def lower_level(is_wanted: bool) -> None:
     """Lower the root logger's level to INFO unless the user has configured logging, or undo that change."""
     root = logging.getLogger()
-    if is_wanted and root.level == logging.WARNING and not any(map(_writes_to_console, root.handlers)):
+    if is_wanted and root.level == logging.WARNING and not any(map(writes_to_console, root.handlers)):
         root.setLevel(_INFO)
     elif not is_wanted and root.level is _INFO:
         root.setLevel(logging.WARNING)
@@ -129,7 +128,7 @@ def hook() -> None:
 
     def take_or_handle(handler: logging.Handler, record: logging.LogRecord) -> Any:
         delivery = _delivery.get()
-        if not _writes_to_console(handler):
+        if not writes_to_console(handler):
             return handle(handler, record) if delivery is None or not delivery.is_extra else False
         if delivery is None or delivery.record is not record:  # not by way of `deliver`, as from a `QueueListener`
             found = listeners.find()
@@ -153,10 +152,16 @@ def hook() -> None:
     logging.Handler.handle = take_or_handle  # type: ignore[method-assign, assignment]
 
 
-def _writes_to_console(handler: logging.Handler) -> bool:
-    if isinstance(handler, logging.StreamHandler):
-        return listeners.is_console(handler.stream)
-    return listeners.is_console(getattr(getattr(handler, "console", None), "file", handler))  # the handler of rich
+def show_to_handlers(level: str, node: str, event: str, fields: Fields) -> None:
+    """Give an event of `self.log` to the handlers that write to no console, such as that of pytest's `caplog`."""
+    logger = logging.getLogger(node)
+    number = number_of(level)
+    if not logger.isEnabledFor(number):
+        return
+    record = logger.makeRecord(node, number, "", 0, event, (), None, extra=renamed(fields, _OF_ALL_RECORDS))
+    for handler in (handler for each in up_from(logger) for handler in each.handlers):
+        if number >= handler.level and not writes_to_console(handler):
+            handler.handle(record)
 
 
 def _reaches_the_log(logger: logging.Logger) -> bool:
@@ -165,17 +170,11 @@ def _reaches_the_log(logger: logging.Logger) -> bool:
     Sets `_has_queues` for good if a handler passes records on, as a `QueueHandler` does.
     """
     global _has_queues
-    path = list(_up_from(logger))
+    path = list(up_from(logger))
     if any(hasattr(handler, "queue") or hasattr(handler, "target") for each in path for handler in each.handlers):
         _has_queues = True  # the destination of a queue is unknown
         return True
-    return path[-1].parent is None and not any(map(_writes_to_console, path[-1].handlers))
-
-
-def _up_from(logger: logging.Logger | None) -> Iterator[logging.Logger]:
-    while logger is not None:
-        yield logger
-        logger = logger.parent if logger.propagate else None
+    return path[-1].parent is None and not any(map(writes_to_console, path[-1].handlers))
 
 
 def _fields_of(record: logging.LogRecord, formatter: logging.Formatter | None) -> Fields:

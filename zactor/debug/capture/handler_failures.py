@@ -1,0 +1,43 @@
+"""Passes `handler_failed` through the user's processors, which may redact its texts and add fields.
+
+Commands draw conclusions from that event. So it keeps the names of its fields and the exception's class, also if a
+processor drops it or raises. Its texts are then withheld, since a later processor may have had to redact them.
+"""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from contextvars import Context, copy_context
+
+from zactor.debug.capture import chains
+from zactor.debug.capture.fields import Fields
+from zactor.errors import raised_class
+
+WITHHELD = "[redacted]"
+
+_KEPT = ("where", "key", "batch_size", "batch_ids")
+
+
+def processed_failure(node: str, fields: Fields) -> Fields:
+    """Return the fields of `handler_failed` after the processors. Call it while the exception is being handled."""
+    _, found = _handler_variables().run(chains.processed, "error", node, "handler_failed", fields) or ("", {})
+    own = {name: value if name in _KEPT else str(found.get(name, WITHHELD)) for name, value in fields.items()}
+    kind = raised_class(fields["error"])
+    if raised_class(own["error"]) != kind:
+        own["error"] = f"{node}: {kind}: {own['error']}"
+    return own | {name: value for name, value in found.items() if name not in own}
+
+
+def _handler_variables() -> Context:
+    """Return a copy of the context in which the handler has raised.
+
+    Each caller of a handler has it in its local `variables`. Reading it there costs nothing until a handler fails.
+    """
+    found = copy_context()
+    for frame, _ in traceback.walk_tb(sys.exc_info()[2]):
+        if not frame.f_globals.get("__name__", "").startswith("zactor."):
+            break
+        if isinstance(variables := frame.f_locals.get("variables"), Context):
+            found = variables
+    return found.copy()
