@@ -396,12 +396,24 @@ _UNNAMED: Any = ...
 """The name of an event that is given by keyword, as in `self.log.info(event="started")`."""
 
 
-def _formatted(event: str, args: tuple[object, ...]) -> str:
-    """Put %-arguments into an event's name. As in `logging`, arguments that do not fit raise no error."""
-    try:
-        return str(event) % (args[0] if len(args) == 1 and isinstance(args[0], dict) else args)
-    except (TypeError, ValueError, KeyError, OverflowError) as error:
-        return f"{event} (its arguments do not fit: {error})"
+class EventWithArguments(str):
+    """The name of an event before its %-arguments are put in. A replay compares only this name."""
+
+    arguments: tuple[object, ...]
+
+    def formatted(self) -> str:
+        """Return the name with its arguments. As in `logging`, arguments that do not fit raise no error."""
+        args = self.arguments
+        try:
+            return str(self) % (args[0] if len(args) == 1 and isinstance(args[0], dict) else args)
+        except (TypeError, ValueError, KeyError, OverflowError) as error:
+            return f"{self} (its arguments do not fit: {error})"
+
+
+def _with_arguments(event: str, args: tuple[object, ...]) -> str:
+    name = EventWithArguments(event)
+    name.arguments = args
+    return name
 
 
 class Log:
@@ -444,19 +456,19 @@ class Log:
 
     def debug(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a detail that helps to debug the actor. The event is written only if `has_debug` is true."""
-        self._write("debug", _formatted(event, args) if args else event, fields)
+        self._write("debug", _with_arguments(event, args) if args else event, fields)
 
     def info(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a normal event that is worth knowing about, such as a change of state."""
-        self._write("info", _formatted(event, args) if args else event, fields)
+        self._write("info", _with_arguments(event, args) if args else event, fields)
 
     def warning(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a problem that somebody should look at."""
-        self._write("warning", _formatted(event, args) if args else event, fields)
+        self._write("warning", _with_arguments(event, args) if args else event, fields)
 
     def error(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a failure."""
-        self._write("error", _formatted(event, args) if args else event, fields)
+        self._write("error", _with_arguments(event, args) if args else event, fields)
 
     def exception(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Log a failure with the exception that is being handled, as the fields `error` and `traceback`."""
@@ -498,6 +510,14 @@ class Log:
     async def acritical(self, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
         """Do the same as `critical`, for code that awaits its logger."""
         self.critical(event, *args, **fields)
+
+    async def alog(self, level: int, event: str = _UNNAMED, /, *args: object, **fields: Any) -> None:
+        """Do the same as `log`, for code that awaits its logger."""
+        self.log(level, event, *args, **fields)
+
+    awarn = awarning
+    afatal = acritical
+    amsg = ainfo
 
     def get_effective_level(self) -> int:
         """Return the lowest level that is written: `logging.DEBUG` or `logging.INFO`."""

@@ -1,9 +1,13 @@
 """`self.log` takes the calls that users of structlog know."""
 
+import io
+import logging
+
 import pytest
 import structlog
 
 from zactor import Actor, ActorFailed, method
+from zactor.context import Log
 from zactor.testing import log_setting
 
 
@@ -65,3 +69,78 @@ def test_critical_and_percent_arguments_give_events(virtual, caplog):
     assert (caplog.records[0].levelname, event["critical"], event["tray"]) == ("ERROR", True, 2)
     assert virtual.logged("red ink")
     assert virtual.logged("100%")
+
+
+class Till(Actor):
+    @method
+    def pay(self) -> None:
+        structlog.contextvars.bind_contextvars(basket=17)
+        self.log.info("card %s", "hunter2", pin="hunter2")
+        raise KeyError("hunter2")
+
+
+def pay(stage, **options):
+    class OwnTill(Till, **options):
+        pass
+
+    stage.add("till", OwnTill)
+    with pytest.raises(ActorFailed):
+        stage.ask("till:1" if "keyed" in options else "till", Till.pay())
+
+
+@pytest.mark.platform
+@pytest.mark.parametrize("options", [{}, {"durable": True}, {"durable": True, "keyed": True}])
+def test_the_formatter_of_a_file_redacts_but_neither_filters_nor_gets_an_event(virtual, options):
+    def redact(_logger, _level, fields):
+        return {name: each.replace("hunter2", "*") if isinstance(each, str) else each for name, each in fields.items()}
+
+    stdlib = structlog.stdlib
+    handler = logging.StreamHandler(io.StringIO())
+    handler.setFormatter(stdlib.ProcessorFormatter(processors=[redact, structlog.processors.KeyValueRenderer()]))
+    logger = logging.Logger("own", logging.CRITICAL)
+    logger.addHandler(handler)
+    chain = [
+        stdlib.filter_by_level,
+        structlog.contextvars.merge_contextvars,
+        stdlib.ProcessorFormatter.wrap_for_formatter,
+    ]
+    structlog.configure(chain, logger_factory=lambda *_: logger)
+
+    pay(virtual, **options)
+
+    (failure,) = virtual.logged("handler_failed")
+    assert (virtual.logged("card *")[0]["pin"], failure["basket"]) == ("*", 17)
+    assert "hunter2" not in str(failure)
+    assert handler.stream.getvalue() == ""
+
+
+def test_a_processor_that_raises_reveals_neither_fields_nor_arguments(virtual):
+    structlog.configure([lambda _logger, _level, fields: int(fields["pin"])])
+
+    pay(virtual)
+
+    (event,) = virtual.logged("card %s")
+    assert event["log_error"].startswith("ValueError at ")
+    assert "hunter2" not in str(event)
+
+
+def test_each_method_of_a_bound_logger_is_there():
+    assert {name for name in dir(structlog.make_filtering_bound_logger(0)) if name[0] != "_"} <= set(dir(Log))
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("is_on", [True, False])
+def test_only_the_setting_of_pytest_shows_events_to_caplog(pytester, is_on):
+    pytester.makeini("[pytest]\nzactor_logging = true" if is_on else "[pytest]")
+    pytester.makepyfile(f"""
+        from zactor import Actor
+        class Bell(Actor):
+            def on_start(self):
+                self.log.warning("rung")
+        def test_it(virtual, caplog):
+            virtual.add("bell", Bell)
+            virtual.run(0.1)
+            assert ("rung" in caplog.messages) is {is_on}
+    """)
+
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)

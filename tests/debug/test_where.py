@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import operator
 import random
 import uuid
 from decimal import Decimal
@@ -103,3 +104,15 @@ def test_values_are_compared_in_the_unit_of_their_field(fits: str, misses: str) 
     fields = {"t_s": 0.1, "n_bytes": 1000, "ids": [1, 2], "a<b": "x"}
     assert WhereCondition(fits).holds(fields)
     assert not WhereCondition(misses).holds(fields)
+
+
+def test_drawn_comparisons_agree_with_pythons() -> None:
+    rng = random.Random(1)
+    signs = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge, "!=": operator.ne}
+    for _ in range(300):
+        found_ms, wanted_ms = rng.randint(1, 4), rng.randint(1, 4)
+        sign = rng.choice(list(signs))
+        written = rng.choice((f"{wanted_ms}ms", f"{wanted_ms}000us", f"{wanted_ms}000000"))
+        condition = WhereCondition(rng.choice(("", " ")).join(("delay_ns", sign, written)))
+
+        assert condition.holds({"delay_ns": found_ms * 10**6}) == signs[sign](found_ms, wanted_ms), condition

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeAlias
 
-from zactor.context import with_traceback
+from zactor.context import EventWithArguments, with_traceback
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tap import digest_of
 from zactor.message import SEQUENCE_BITS, format_id
@@ -89,17 +89,23 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         fields = renamed(fields)
     if cell.sharding is not None and cell.durable is not None and (key := cell.durable.key):
         fields = with_key(key, fields) if is_own and "key" in fields else {"key": key} | fields
+    template = event
+    if event.__class__ is EventWithArguments:
+        template = str(event)
+        event = event.formatted()  # type: ignore[attr-defined, unused-ignore]
     through = outlet if is_own else None
     write = None if through is None else through.beside(cell)
     if write is None and kernel.tap is not None and level != "debug":  # a replay can also show debug events
-        kernel.surroundings.note_event(cell, level, event, fields, is_own)
+        kernel.surroundings.note_event(cell, level, template, fields, is_own)
         if cell.sharding is not None and cell.durable is not None:
-            cell.durable.logged(level, str(event))
+            cell.durable.logged(level, str(template))
     if through is not None and through.has_processors:
         processed = through.processed(level, cell.name, event, fields)
         if processed is None:
             return
         event, fields = processed
+        if fields.keys() == {"log_error"}:  # a processor has raised, and may have had to redact the arguments
+            event = template
     elif not is_own and event == "handler_failed" and outlet is not None and outlet.has_processors:
         fields = outlet.processed_failure(cell.name, fields)
     if is_own and (not isinstance(event, str) or event in OWN_EVENTS):  # the log has the value of an enum as a text

@@ -20,6 +20,7 @@ import functools
 import importlib.util
 import logging
 import sys
+import traceback
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar, copy_context
 from importlib.machinery import ModuleSpec
@@ -253,7 +254,8 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
         bound = _structlog.contextvars.get_contextvars() if len(copy_context()) else None
         return event, renamed(bound) | fields if bound else fields
     config = _structlog.get_config()
-    processors = [each for each in config["processors"] if each not in _unwanted]
+    skipped = (*_unwanted, _structlog.stdlib.filter_by_level)  # the user's levels do not filter `self.log`
+    processors = [each for each in config["processors"] if each not in skipped]
     found = fields | {"event": event}
     try:
         logger = config["logger_factory"](node)
@@ -263,7 +265,7 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
             for last in processors[-1:]:
                 found = _finished(last, logger, level, found)
                 if last is _structlog.stdlib.ProcessorFormatter.wrap_for_formatter:
-                    found = _through_console_formatter(logger, level, found)
+                    found = _through_handlers_formatter(logger, level, found)
         found = _named(found, processors)
         own = {key: found.pop(key) for key in fields if key in found}  # `event_of` takes `message` for a name
         _, name, added = event_of(number_of(level), found, event)
@@ -271,12 +273,18 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
     except _structlog.DropEvent:
         return None
     except Exception as error:  # leave the fields out, since the failed processor may have had to hide passwords
-        return event, {"log_error": repr(error)}
+        return event, {"log_error": _without_values(error)}
     return name, own | added
 
 
-def _through_console_formatter(logger: Any, level: str, fields: Fields) -> Fields:
-    """Return the fields after the `ProcessorFormatter` of a logger's console handler. No handler gets the event."""
+def _without_values(error: Exception) -> str:
+    """Name a processor's exception and its place. Its text may repeat a field that the processor had to hide."""
+    *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+    return f"{type(error).__name__} at {frame.f_code.co_filename}:{line}"
+
+
+def _through_handlers_formatter(logger: Any, level: str, fields: Fields) -> Fields:
+    """Return the fields after the `ProcessorFormatter` of the console, or else of a file. No handler gets them."""
     if not isinstance(logger, logging.Logger):
         return fields
     frame = _caller()
@@ -285,10 +293,10 @@ def _through_console_formatter(logger: Any, level: str, fields: Fields) -> Field
     record = logger.makeRecord(
         logger.name, number_of(level), code.co_filename, frame.f_lineno, fields, (), None, code.co_name, extra
     )
-    for each in listeners.up_from(logger):
-        for handler in filter(listeners.writes_to_console, each.handlers):
-            if (found := through_formatter(record, handler.formatter)) is not None:
-                return found
+    handlers = [handler for each in listeners.up_from(logger) for handler in each.handlers]
+    for handler in sorted(handlers, key=listeners.writes_to_console, reverse=True):
+        if (found := through_formatter(record, handler.formatter)) is not None:
+            return found
     return fields
 
 

@@ -22,7 +22,8 @@ _KEPT = ("where", "key", "batch_size", "batch_ids")
 def processed_failure(node: str, fields: Fields) -> Fields:
     """Return the fields of `handler_failed` after the processors. Call it while the exception is being handled."""
     _, found = _handler_variables().run(chains.processed, "error", node, "handler_failed", fields) or ("", {})
-    own = {name: value if name in _KEPT else str(found.get(name, WITHHELD)) for name, value in fields.items()}
+    texts = [name for name, value in fields.items() if isinstance(value, str) and name not in _KEPT]
+    own = fields | {name: str(found.get(name, WITHHELD)) for name in texts}
     kind = raised_class(fields["error"])
     if raised_class(own["error"]) != kind:
         own["error"] = f"{node}: {kind}: {own['error']}"
