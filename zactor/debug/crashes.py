@@ -25,6 +25,7 @@ import msgspec
 from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.dead_letters import UNCLEAN
 from zactor.debug.formatting import Contents
+from zactor.debug.request.model import RunningHandler
 from zactor.debug.request.reading import running_at_end
 from zactor.debug.runlog import BOOKKEEPING, Event, events_with, own_events, stamp_of, time_ns
 from zactor.errors import UserError
@@ -318,6 +319,15 @@ class Reports:
             if head.about is not None:
                 self._nodes |= {each.name: _PlacedNode(head.process, each) for each in head.about.instances}
                 self._contents.add(head.about)
+
+
+def last_handler(recording: Path) -> RunningHandler | None:
+    """Return the turn in which a recording ends, without a scan of the whole file. Raises as `running_at_end` does."""
+    contents = Contents()
+    with contextlib.suppress(msgspec.ValidationError):  # then the fields of messages have no names
+        if (about := msgspec.convert(read(recording, head_only=True).head, SegmentHead).about) is not None:
+            contents.add(about)
+    return running_at_end(recording, contents)
 
 
 def _scanned(contents: Contents, path: Path) -> RecordingScan | None:

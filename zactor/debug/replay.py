@@ -111,6 +111,8 @@ class Replay(IdleTap):
         self._stop_at = stop_at
         """The id of the message at whose handler the replay stops. With 0, a debugger stops at the first message."""
         self._debugger = debugger
+        self.skips_last_turn = False
+        """Set before `run`, if the last turn would crash this process as it has crashed the recorded one."""
         self._decoder = InputDecoder(story, about.get("layouts", {}), state)
         self._comparison = self._new_comparison(version)
         self._inputs = 0
@@ -292,6 +294,8 @@ class Replay(IdleTap):
         if story.start is not None:
             self._begin_at_checkpoint()
         for index, turn in enumerate(story.turns):
+            if self.skips_last_turn and turn is story.turns[-1]:
+                raise RecordingEnds
             self._turn = turn
             self._play(turn)
             last_id = turn.ends

@@ -271,6 +271,7 @@ class Task(msgspec.Struct, eq=False):
     variables: Context  # the handler's own context variables
     on_end: Callable[[], None] | None = None  # called after the handler has ended, before the answer is sent
     is_handler: bool = True  # False: the kernel itself waits, in the name of a handler that has ended
+    since_ns: int = 0  # the time of the turn in which the handler began
 
 
 class DiskState(msgspec.Struct, eq=False):

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from zactor.kernel.cell import Cell, Mail
     from zactor.kernel.connections.loans import SharedMemory
     from zactor.kernel.connections.rights import Rights
+    from zactor.kernel.formats.work import RunningCall
     from zactor.tracing.spans import SpanMaker
 
 InputPlace: TypeAlias = Literal["command", "result", "timer", "message", "turn"]
@@ -45,6 +46,10 @@ class OwnerHooks:
     """An actor's code has failed, and no asker gets that: the class of the exception, its text and its traceback."""
     on_repeated_task: Callable[[], None] = lambda: None
     """A task has arrived that a `map` sends again. No handler has begun it yet."""
+    on_late_timer: Callable[[int], None] | None = None
+    """A timer fires so many nanoseconds late."""
+    on_slow_turn: Callable[[Cell, Mail | None, int], None] | None = None
+    """A turn has taken so many nanoseconds. The mail is None if the turn had several inputs."""
     has_used_time: bool = False
     """Whether an actor has read `now_ns`, or has set a timer. Else the rate of its clock made no difference."""
     has_used_date: bool = False
@@ -79,6 +84,10 @@ class OwnerHooks:
     """Describes the users' code, for `ps`."""
     warnings_of: Callable[[str], Mapping[str, str]] = lambda _node: {}
     """Returns the early warnings of a node that have lasted, for `ps`."""
+    running_calls: Callable[[], dict[int, RunningCall]] = dict
+    """Returns the threads and coroutines that work for actors, by token."""
+    masked: Callable[[str], str] = str
+    """Hides the secrets in a text, as the log would."""
     failure_detail: Callable[[str], str] = str
     """Turns the traceback of a failed handler into the detail that the asker gets."""
 

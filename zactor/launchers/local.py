@@ -19,6 +19,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from zactor.clocks import hlc
+from zactor.launchers.crash_event import log_crash
 from zactor.launchers.forkserver import ForkServer, Gone, Variables, end_child, read_at_start, spawn
 from zactor.live.assignment import CodePlace
 from zactor.live.book import Book
@@ -32,6 +33,7 @@ from zactor.live.prepared import SHARDS
 from zactor.live.process import Assignment, Command, ProcessReport, encode_line
 from zactor.live.stamps import Expected
 from zactor.system.files import punch_hole
+from zactor.system.held_gil import GilObserver
 from zactor.system.processes import ChildProcess, Pidfd
 from zactor.system.support import CAN_FORK
 from zactor.topology.model import Instance, Topology
@@ -232,12 +234,17 @@ class Local(Engine):
         self._listeners = self._listeners or Listeners()
         given = msgspec.structs.replace(assignment, listeners=self._listeners.address, open_files=first_limit())
         writer.write(encode_line(given))
-        return Child(pid, writer, reports, written, on_report, on_exit, partial(self._sweep, pid, mark))
+        written.observer = GilObserver(pid)
+        child = Child(pid, writer, reports, written, on_report, on_exit, partial(self._sweep, pid, mark))
+        child.on_crash = partial(log_crash, assignment, output)
+        return child
 
     def _move_output(self) -> None:
         """Move the output of the processes into the log, and repeat that as long as any process runs."""
         self._outputs = [each for each in self._outputs if each.is_open]
         for output in self._outputs:
+            if output.observer is not None:
+                output.observer.look()
             output.move()
         if self._outputs:
             is_quiet = not any(output.is_used for output in self._outputs)
@@ -345,6 +352,8 @@ class Child(SignalledProcess):
         self._sweep = sweep
         self._rest = b""
         self._has_ended = False
+        self.on_crash: Callable[[int, str], None] | None = None
+        """Gets the exit code and the last output. None once the end was asked for, or the process has explained it."""
         os.set_blocking(reports.fileno(), False)
         asyncio.get_running_loop().add_reader(reports, self._receive)
         self._watcher = asyncio.get_running_loop().create_task(self._watch())
@@ -358,7 +367,10 @@ class Child(SignalledProcess):
             return False
         *lines, self._rest = (self._rest + part).split(b"\n")
         for line in lines:
-            self._on_report(msgspec.json.decode(line, type=ProcessReport))
+            report = msgspec.json.decode(line, type=ProcessReport)
+            if report.event == "failed":
+                self.on_crash = None
+            self._on_report(report)
         return True
 
     async def _watch(self) -> None:
@@ -375,7 +387,10 @@ class Child(SignalledProcess):
             self._reports.close()
             if not self._commands.is_closing():
                 self._commands.abort()  # a forked subprocess may keep the pipe full
+            printed = self._output.tail()
             self._output.close()
+            if code not in (0, EXIT_UNKNOWN) and self.on_crash is not None:
+                self.on_crash(code, printed)
             self._on_exit(code)
 
     async def _wait(self) -> int:
@@ -393,6 +408,8 @@ class Child(SignalledProcess):
             return EXIT_UNKNOWN
 
     def tell(self, command: Command) -> None:
+        if command.stop:
+            self.on_crash = None
         if not self._commands.is_closing():
             self._commands.write(encode_line(command))
 
@@ -403,6 +420,8 @@ class Child(SignalledProcess):
 
     def signal(self, number: int) -> None:
         if not self._has_ended:
+            if number == signal.SIGKILL:
+                self.on_crash = None
             self._process.signal(number)
 
 
@@ -423,6 +442,7 @@ class Output:
         self._cut = 0  # bytes that were cut out of the file
         self._lines: Lines | None = None  # created late: most processes write nothing
         self.is_open = True
+        self.observer: GilObserver | None = None  # has a blocked process write its stacks to this file
 
     @property
     def is_used(self) -> bool:
@@ -432,6 +452,14 @@ class Output:
     def fileno(self) -> int:
         """The file descriptor that the process writes to."""
         return self._handle
+
+    def tail(self) -> str:
+        """Return the end of the output, which has the stacks of a crash."""
+        try:
+            start = max(self._cut, os.fstat(self._handle).st_size - PART_BYTES)
+            return os.pread(self._handle, PART_BYTES, start).decode(errors="replace")
+        except OSError:
+            return ""
 
     def move(self) -> None:
         """Move new lines into the log. Of a flood only the end is moved, since the log would keep no more."""

@@ -10,6 +10,7 @@ import contextlib
 import inspect
 import os
 import threading
+import time
 import weakref
 from collections import deque
 from collections.abc import Callable
@@ -18,6 +19,10 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, TypeAlias
 
+from zactor.kernel.formats.work import RunningCall
+from zactor.live.speakers import speaker
+from zactor.live.watchdog import calls_of_thread
+from zactor.system.stacks import suspended_calls
 from zactor.system.thread_names import thread_prefix
 from zactor.world import Call, CallCancelled, Given, InThread, Iterate, Threads, as_result
 
@@ -46,6 +51,7 @@ class LibraryCalls:
         self._iterations: dict[asyncio.Task[None], LiveIteration] = {}  # the generators that are still open
         self._interrupted: set[int] = set()  # tokens of interrupted calls that still run in a thread
         self._running: dict[int, Any] = {}  # the functions that shared threads run now, by token
+        self._threads: dict[int, tuple[int, int, Context]] = {}  # id, start and context of each busy thread, by token
         self.on_thread_freed: Callable[[], None] = lambda: None
         """Called when a shared thread has returned from an abandoned call."""
         self._is_closed = False
@@ -64,19 +70,32 @@ class LibraryCalls:
         if isinstance(operation, Call):
             future = self._loop.create_task(_awaited(operation), context=context)
         else:
-            run = partial(self._run_shared, token) if operation.threads is None else _run
+            run = partial(self._run_in_thread, token)
             future = self._loop.run_in_executor(self._pool(operation.threads), context.run, run, operation)
         self._futures[token] = future
         future.add_done_callback(partial(self._done, token, context if _shares_loop(operation) else None))
 
-    def _run_shared(self, token: int, operation: InThread) -> Outcome:
-        self._running[token] = operation.function
+    def _run_in_thread(self, token: int, operation: InThread) -> Outcome:
+        self._threads[token] = threading.get_ident(), time.monotonic_ns(), copy_context()
+        if operation.threads is None:
+            self._running[token] = operation.function
         outcome = _run(operation)
-        del self._running[token]
-        if token not in self._futures:
+        del self._threads[token]
+        self._running.pop(token, None)
+        if operation.threads is None and token not in self._futures:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self.on_thread_freed)
         return outcome
+
+    def running(self) -> dict[int, RunningCall]:
+        """Describe where each coroutine and each busy thread stands, by token."""
+        tasks = {token: each for token, each in self._futures.items() if isinstance(each, asyncio.Task)}
+        calls = {token: RunningCall(suspended_calls(task.get_coro())) for token, task in tasks.items()}
+        for token, (thread, since_ns, context) in self._threads.copy().items():
+            if (owner := context.run(speaker)) is not None:
+                age_ns = time.monotonic_ns() - since_ns
+                calls[token] = RunningCall(calls_of_thread(thread), owner.node, owner.mail.id, age_ns)
+        return calls
 
     def abandoned(self) -> list[Any]:
         """Return the functions that still occupy shared threads although their calls were cancelled."""

@@ -192,6 +192,7 @@ async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: Nod
     calm_allocator()
     ending.remember()
     host.adapt_collector()
+    host.watch_stalls()
     pipes.report(ProcessReport("bound", endpoint=endpoint))
     code = await _serve(pipes, host, folder, loop)
     return code, _print if code else host.report_unfinished

@@ -41,6 +41,7 @@ from zactor.live.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
 from zactor.live.net import addresses
 from zactor.live.pulse import PulseSender
 from zactor.live.rehearsal import is_rehearsal
+from zactor.live.stalls import StallWatch
 from zactor.live.stamps import Expected, StateMissing
 from zactor.live.state_folders import StateFolders, check_sharding
 from zactor.live.watchdog import LoopWatchdog
@@ -119,6 +120,8 @@ class NodeProcess:
         self._health = HealthCheck(self.world.kernel, self._folders.root, self.world.disk.warnings)
         self._recording = ProcessRecording(self.world, assignment, self._instances)
         self._watchdog = LoopWatchdog(self.world, assignment.curve)
+        self._stalls: StallWatch | None = None
+        self.world.hooks.masked = masking.masked_text
         self.world.hooks.on_state = self._observe
         telemetry.connect(self.world, self._export)
         self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
@@ -150,6 +153,8 @@ class NodeProcess:
 
     def _look(self) -> None:
         self._looking = self._loop.call_later(LOOK_S, self._look)
+        if self._stalls is not None:
+            self._stalls.beat()
         self.world.kernel.ledger.flush()
         if self.world.lines is not None:
             self.world.lines.check_file()
@@ -170,6 +175,10 @@ class NodeProcess:
         """Adapt the garbage collector to the kernel's work from now on. Only for a process with its own interpreter."""
         self._collector = Collector(partial(activity, self.world.kernel))
         self._collector.begin()
+
+    def watch_stalls(self) -> None:
+        """Log from now on when the loop stands still. Only for a process with its own interpreter."""
+        self._stalls = StallWatch(self.world)
 
     def _report_crash(self) -> None:
         """Tell the launcher that a crash report is due, if a handler has failed since the last call."""
@@ -411,6 +420,8 @@ class NodeProcess:
         if self._pulse is not None:
             self._pulse.close()
         self._watchdog.close()
+        if self._stalls is not None:
+            self._stalls.close()
         await self.world.close()
         self._folders.stamps.close()
         self._recording.close()

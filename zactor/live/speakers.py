@@ -51,13 +51,13 @@ class Speaker(NamedTuple):
             lines.say(self._head(lines, level, PRINTED), text)
         return lines is not None
 
-    def write(self, level: str, event: str, fields: dict[str, Any]) -> None:
+    def write(self, level: str, event: str, fields: dict[str, Any], *, is_users: bool = True) -> None:
         """Write an event to the log at once, from any thread."""
         lines = self.world.lines
         if lines is not None:
             if self.key and "key" in fields:
                 fields = with_key(self.key, fields)
-            lines.add(self._head(lines, level, event) | fields, b"" if is_echo.get() else USER_MARK)
+            lines.add(self._head(lines, level, event) | fields, b"" if is_echo.get() or not is_users else USER_MARK)
             lines.flush()
 
     def _head(self, lines: Lines, level: str, event: str) -> dict[str, Any]:

@@ -24,6 +24,7 @@ from zactor.live.collector import uncollected
 from zactor.live.net.sockets import Sockets
 from zactor.live.speakers import Speaker
 from zactor.system.direct_selector import DirectSelector
+from zactor.system.stacks import StackCall, users_calls
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
@@ -79,6 +80,17 @@ def stack_of(thread_id: int, depth: int) -> list[StackEntry]:
             entries.append(StackEntry(module, frame, frame.f_lineno, frame.f_lasti))
             frame = frame.f_back
     return entries
+
+
+def calls_of_thread(thread_id: int) -> list[str]:
+    """Describe the user's calls on the stack of a thread, the innermost first."""
+    calls = []
+    for entry in stack_of(thread_id, sys.getrecursionlimit()):
+        code = entry.frame.f_code
+        if code in CALLERS_OF_CALLBACKS:
+            break
+        calls.append(StackCall(code.co_filename, entry.line, code.co_qualname))
+    return users_calls(calls)
 
 
 class _QueuedActor(NamedTuple):

@@ -120,6 +120,7 @@ class LiveWorld:
         self.raw_ns = raw_ns
         self.ahead_ns = 0  # the error of this machine's wall clock, by a fault
         self.hooks = OwnerHooks(shared_threads=SHARED_THREADS, abandoned=self._calls.abandoned)
+        self.hooks.running_calls = self._calls.running
         self.kernel: Kernel = Kernel(
             self,
             process=process,

@@ -35,6 +35,7 @@ OWN_EVENTS = frozenset(
         *("dead_letter", "dead_letters", "books", "peer_lost", "jobs_held", "messages_held"),
         *("message_set_aside", "message_given_back", "message_dropped"),
         *("process_ends", "process_restarting", "process_waiting", "process_gone", "process_stopped", "process_killed"),
+        *("process_crashed", "process_blocked", "process_stood_still", "mailbox_full"),
         *("log_rotated", "lines_lost", "unreadable_line"),
         *("operation_invoked", "operation_answered", "operation_failed", "operation_unknown"),
         *("workload_finished", "bad_answer"),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import pdb
-import shlex
 import sys
 from functools import partial
 from pathlib import Path
@@ -15,9 +14,10 @@ import msgspec
 import typer
 
 from zactor.cli.commands.logs import show_event
-from zactor.cli.commands.runs import recordings_of, run_folder
+from zactor.cli.commands.runs import recordings_of, run_folder, trace_command
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, RunOption, TopologyOption, say
 from zactor.cli.replay_changes import ChangeReport, ChangesWanted
+from zactor.cli.replay_crashes import crashes_in, is_fatal, say_crash
 from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.replaying import (
     ENTITY_REPLAYS,
@@ -153,7 +153,7 @@ def replay(
     report = None
     if changes or stop_when is not None:
         wanted = ChangesWanted(changes, attributes or [], 0 if message is None else parse_id(message), stop_when)
-        report = ChangeReport(node, where, wanted, _trace_command(topology, folder, run), as_json=as_json)
+        report = ChangeReport(node, where, wanted, trace_command(topology, folder, run), as_json=as_json)
     with Project(topology, where, has_recorded_code=recorded_code) as project, contextlib.ExitStack() as stack:
         stack.callback(sys.settrace, None)
         request = ReplayRequest(
@@ -199,8 +199,23 @@ def _replay(request: ReplayRequest) -> int:
     """Replay an actor or an entity, print the report, and return the exit code."""
     with tiny(note_of(request.where).bounds):
         if _is_entity(request.where, request.node):
-            return ENTITY_REPLAYS.get(f"the replay of {one_line(request.node)}")(request)
+            return _replay_entity(request)
         return _replay_all(request) if request.changed_message is None else _what_if(request, request.changed_message)
+
+
+def _replay_entity(request: ReplayRequest) -> int:
+    """Replay an entity. If a message would crash this process, stop before that message."""
+    run = ENTITY_REPLAYS.get(f"the replay of {one_line(request.node)}")
+    crashes = [each for each in crashes_in(request.where, request.node.partition(":")[0]) if "message_id" in each]
+    if crashes and request.debugger is None and is_fatal(partial(run, request)):
+        for crash in crashes:
+            shorter = partial(run, msgspec.structs.replace(request, stop_at=parse_id(crash["message_id"])))
+            if not is_fatal(shorter):
+                code = shorter()
+                say_crash(crash)
+                return max(code, FAILED)
+        raise UserError(f"the replay crashes; `{command_name()} why {one_line(request.node)}` shows the recorded crash")
+    return run(request)
 
 
 def watch_replay(where: Path, node: str, watch: ChangeWatch) -> int:
@@ -234,13 +249,6 @@ def _debug(request: ReplayRequest, found: WatchedInput) -> None:
     _replay(msgspec.structs.replace(request, on_log=quiet, stop_at=NO_MESSAGE, debugger=debugger, watch=watch))
 
 
-def _trace_command(topology: str | None, folder: Path | None, run: str) -> str:
-    """Return the command that traces a message of the replayed run, with `{}` for the id."""
-    flags = {"-t": topology, "--dir": folder, "-r": None if run == "latest" else run}
-    words = (f" {flag} {shlex.quote(str(value))}" for flag, value in flags.items() if value is not None)
-    return f"{command_name()} trace {{}}{''.join(words)}"
-
-
 def _replay_all(request: ReplayRequest) -> int:
     """Replay a node's recordings, the oldest first, and print each outcome. Return the exit code.
 
@@ -256,6 +264,7 @@ def _replay_all(request: ReplayRequest) -> int:
     fed: list[str] = []
     count = 0
     incarnation = 0
+    crashes = {each["incarnation"]: each for each in crashes_in(where, node) if each["node"] == node}
     for recording in recordings_with(where, node):
         if request.watch is not None and 0 < incarnation < recording.head[HEAD_INCARNATION] - 1:
             say(
@@ -278,6 +287,7 @@ def _replay_all(request: ReplayRequest) -> int:
             continue
         fed += trial.fed(FED_SHOWN)
         count += trial.fed_count()
+        trial.skips_last_turn = incarnation in crashes and request.debugger is None and is_fatal(trial.run)
         with fields.listening():
             outcome = run_replay(trial.run, as_json)
         sys.settrace(None)
@@ -288,6 +298,9 @@ def _replay_all(request: ReplayRequest) -> int:
         result = report_outcome(request, recording, outcome, fields.take_report())
         say_start(where, recording, is_oldest=code is None)
         code = max(code or OK, result)
+        if trial.skips_last_turn:
+            say_crash(crashes[incarnation])
+            code = max(code, FAILED)
         if stopped or (result and not is_first(Path(recording.name))):
             break
     if request.stop_at and not stopped and not request.debugger and not code:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shlex
 import shutil
 import time
 from collections.abc import Iterator
@@ -190,6 +191,13 @@ def home_and_run(
         )
     fetch_hosts(home, found, only_logs=only_logs)
     return home, found
+
+
+def trace_command(topology: str | None, folder: Path | None, run: str) -> str:
+    """Return the command that traces a message of a run, with `{}` for the id."""
+    flags = {"-t": topology, "--dir": folder, "-r": None if run == "latest" else run}
+    words = (f" {flag} {shlex.quote(str(value))}" for flag, value in flags.items() if value is not None)
+    return f"{command_name()} trace {{}}{''.join(words)}"
 
 
 def running_home(home: Home | None, run: Path) -> Home | None:

@@ -1,4 +1,4 @@
-"""`why`: explains a node's state by its present wait, its last failure, and the decisions of its supervisors."""
+"""`why`: names the cause of a node's trouble, or of all troubles in a topology. `zactor.debug.diagnosis` finds it."""
 
 from __future__ import annotations
 
@@ -16,21 +16,35 @@ import typer
 from zactor.cli.client import connect_to
 from zactor.cli.commands.logs import show_event
 from zactor.cli.commands.ps import show_troubles
-from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of, running_home
+from zactor.cli.commands.runs import fetch_hosts, home_and_run, nodes_of, running_home, trace_command
 from zactor.cli.common import DirOption, JsonOption, RunOption, TopologyOption, clock_of, print_json, say, shown
 from zactor.cli.gaps import LogGaps
 from zactor.cli.node_reports import SHARD_REPORTS, ShardSummary
+from zactor.cli.why_facts import collect
 from zactor.clients.addresses import is_routed, node_of
 from zactor.clients.node_states import NodeRow, states
 from zactor.debug.crashes import Reports
+from zactor.debug.diagnosis.causes import concerns, diagnose
+from zactor.debug.diagnosis.facts import RECENT_NS, TopologyFacts
+from zactor.debug.diagnosis.findings import (
+    TroubleFinding,
+    handler_text,
+    leader_lines,
+    names_text,
+    sender_lines,
+    span_text,
+)
+from zactor.debug.diagnosis.screen import finding_lines, wrapped
 from zactor.debug.event_text import last_state
 from zactor.debug.runlog import Event, RunLog, stamp_of, time_ns
 from zactor.errors import Failure, UserError
 from zactor.home.folders import Home, command_name
 from zactor.kernel.addresses import instances_of, parse_address
+from zactor.kernel.formats.work import ActorWork
 from zactor.live.logs import PRINTED
 from zactor.plugins.registry import did_you_mean
 from zactor.system.exit_codes import is_reported_failure
+from zactor.system.stacks import FATAL, is_filler
 from zactor.units import format_duration
 from zactor.values.event_names import FAILURE_EVENTS, own_name
 from zactor.values.text import harmless, one_line
@@ -40,11 +54,16 @@ app = typer.Typer()
 DECISIONS_KEPT = PRINTED_KEPT = 10
 """The number of last decisions, and of last printed lines, that are shown."""
 
+BRIEF_KEPT = 3
+HANDLERS_MAX = 4
+NODE_LINES = 18
+TOPOLOGY_LINES = 32
+"""The lines for findings, with and without the report on one node. With these limits, all fits a screen of 40."""
+
+INDENT = " " * 11
+
 PRINTED_LENGTH_MAX = 200
 """The most characters shown of a printed line. `logs` shows the whole line."""
-
-CRASH = "Fatal Python error"
-"""The first words of Python's faulthandler, which writes the place of a crash."""
 
 DECISIVE = frozenset(
     ["supervised", "process_ends", "process_restarting", "process_gone", "process_stopped", "process_killed"]
@@ -70,38 +89,98 @@ class WaitingRow(NodeRow):
 @app.command()
 def why(
     node: Annotated[
-        str, typer.Argument(metavar="NODE", help="A node such as store/0, or an entity such as carts:ada.")
-    ],
+        str | None,
+        typer.Argument(metavar="[NODE]", help="A node such as store/0, or an entity such as carts:ada; default: all."),
+    ] = None,
     topology: TopologyOption = None,
     run: RunOption = "latest",
     as_json: JsonOption = False,
     folder: DirOption = None,
 ) -> None:
-    """Explain a node's state: what it waits for, its mailbox, its last failure, and its supervisor's decisions."""
+    """Name the cause of a hang, a flood, a crash or a pause: at one node, or in the whole topology."""
     home, where = home_and_run(topology, folder, run, only_logs=True)
     nodes = nodes_of(where)
     live = running_home(home, where)
-    if node not in nodes and (instances := instances_of(node_of(node), list(nodes))):
-        shard, rows = (None, []) if live is None else asyncio.run(_shard_of(live, node))
-        if shard is not None or ":" in node:
-            _show_entity(where, node, instances, shard, rows, as_json)
-            return
-    if node not in nodes:
-        raise UserError(
-            f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(sorted(nodes))}"
-        )
-    process = nodes[node]
-    now = None if live is None else asyncio.run(_now(live, node))
-    with RunLog(where) as log:
-        history = history_of(log.read(is_last=True), node, process)
-        gaps = LogGaps(where, log, [process])
-    report = _report(home, where, node, process)
-    if as_json:
-        more = {"report": report, "known_since_ns": gaps.since_ns or None}
-        print_json({"node": node, "process": process, "now": now or {}} | msgspec.structs.asdict(history) | more)
+    instances = [] if node is None else [node] if node in nodes else instances_of(node_of(node), list(nodes))
+    is_entity = False
+    if node is not None and node not in nodes:
+        shard, shard_rows = asyncio.run(_shard_of(live, node)) if live and instances else (None, [])
+        is_entity = shard is not None or ":" in node
+        if not instances or (not is_entity and "/" in node):
+            raise UserError(
+                f"there is no node {node!r}.{did_you_mean(node, nodes)} The nodes are {', '.join(sorted(nodes))}"
+            )
+    facts, rows = collect(live, where)
+    everything = diagnose(facts)
+    findings = [each for each in everything if node is None or concerns(each, instances)]
+    others = [each for each in everything if each not in findings]
+    trace = trace_command(topology, folder, run)
+    if node is not None and is_entity:
+        if not as_json:
+            _show_causes(findings, instances, trace)
+        _show_entity(where, node, instances, shard, shard_rows, findings, as_json)
+    elif node is not None and node in nodes:
+        process = nodes[node]
+        now = _now(rows, node)
+        with RunLog(where) as log:
+            history = history_of(log.read(is_last=True), node, process)
+            gaps = LogGaps(where, log, [process])
+        report = _report(home, where, node, process)
+        if as_json:
+            more = {"report": report, "known_since_ns": gaps.since_ns or None, "findings": findings}
+            work = {"work": facts.work.get(node), "leader": leader_lines(facts, node)}
+            past = msgspec.structs.asdict(history)
+            print_json({"node": node, "process": process, "now": now or {}} | past | more | work)
+        else:
+            is_explained = _show_causes(findings, instances, trace)
+            _show_now(node, now, facts, findings)
+            _show_others(others)
+            _show_past(node, now, history, report, gaps, is_brief=is_explained)
+        gaps.say()
     else:
-        _show(node, process, now, history, report, gaps)
-    gaps.say()
+        unknown = [name for name, each in facts.nodes.items() if each.state == "ready" and name not in facts.work]
+        if as_json:
+            print_json({"node": node, "findings": findings, "unknown": unknown})
+            return
+        _write(finding_lines(findings, TOPOLOGY_LINES, trace) or [_all_clear(facts, node)])
+        _show_leader(facts, node or "")
+        _show_others(others)
+        if unknown:
+            _write(wrapped(f"the open handlers of {names_text(unknown)}", "unknown  "))
+
+
+def _write(lines: Iterable[str]) -> None:
+    sys.stdout.writelines(f"{line}\n" for line in lines)
+
+
+def _all_clear(facts: TopologyFacts, node: str | None) -> str:
+    if not facts.nodes:
+        return "the run has ended, and its log shows no trouble"
+    subject = "all is well: every node" if node is None else f"every instance of {node}"
+    return f"{subject} is ready, and the log shows no trouble in the last {span_text(RECENT_NS)}"
+
+
+def _show_causes(findings: list[TroubleFinding], nodes: list[str], trace: str) -> bool:
+    """Print the findings that the rest of a node's report would not show, and return whether there were any."""
+    plain = ("failure", "failed_ask", "warning", "down")
+    if all(
+        each.sort in plain and any(f"{actor}/".startswith(f"{node}/") for actor in each.nodes for node in nodes)
+        for each in findings
+    ):
+        return False
+    _write([*finding_lines(findings, NODE_LINES, trace), ""])
+    return True
+
+
+def _show_others(others: list[TroubleFinding]) -> None:
+    if others:
+        count = "this" if len(others) == 1 else f"all {len(others)} troubles"
+        _write(wrapped(f"{others[0].headline} (`{command_name()} why` explains {count})", "elsewhere  "))
+
+
+def _show_leader(facts: TopologyFacts, node: str) -> None:
+    for index, line in enumerate(leader_lines(facts, node)):
+        _write(wrapped(line, INDENT if index else "leader     "))
 
 
 async def _shard_of(home: Home, address: str) -> tuple[ShardSummary | None, list[NodeRow]]:
@@ -132,6 +211,7 @@ def _show_entity(
     instances: list[str],
     shard: ShardSummary | None,
     rows: list[NodeRow],
+    findings: list[TroubleFinding],
     as_json: bool,
 ) -> None:
     """Print `zactor why` for an entity (`carts:ada`) or a node with `copies`: its shard, and its last failure."""
@@ -144,7 +224,15 @@ def _show_entity(
     failure = own[0] if own else None
     if as_json:
         status = None if shard is None else shard.status
-        print_json({"node": address, "shard": status, "failure": failure, "known_since_ns": gaps.since_ns or None})
+        print_json(
+            {
+                "node": address,
+                "shard": status,
+                "failure": failure,
+                "known_since_ns": gaps.since_ns or None,
+                "findings": findings,
+            }
+        )
         return
     if shard is None:
         sys.stdout.write(f"{one_line(address)}  no process of {node_of(address)} answers now\n")
@@ -189,7 +277,7 @@ def history_of(events: Iterable[Event], node: str, process: str) -> NodeHistory:
             continue
         about = event.get("node")
         is_of_node = f"{about}/".startswith(f"{node}/")
-        if name in FAILURE_EVENTS and is_of_node:
+        if (name in FAILURE_EVENTS and is_of_node) or (name == "process_crashed" and event.get("process") == process):
             failure = event
         elif name == PRINTED and event.get("process") == process and (is_of_node or about == ""):
             if isinstance(event.get("text"), str):  # an older version did not mark a user's event of this name
@@ -203,20 +291,19 @@ def history_of(events: Iterable[Event], node: str, process: str) -> NodeHistory:
 
 def _with_printed(printed: list[Event], event: Event) -> list[Event]:
     """Return the last printed lines with one more event. Of a crash dump the first lines stay: they name the place."""
-    if CRASH in event["text"]:
+    if FATAL in event["text"]:
         return [event]
-    if printed and CRASH in printed[0]["text"] and stamp_of(event) == stamp_of(printed[0]):
+    if printed and FATAL in printed[0]["text"] and stamp_of(event) == stamp_of(printed[0]):
+        if event["text"].startswith("Current thread"):  # the threads before it have not crashed
+            return [printed[0], event]
         return printed if len(printed) == PRINTED_KEPT else [*printed, event]
     return [*printed, event][-PRINTED_KEPT:]
 
 
-async def _now(home: Home, node: str) -> WaitingRow | None:
-    async with connect_to(home) as client:
-        every_row, _ = await states(client)
-    rows = {row["node"]: row for row in every_row}
+def _now(rows: dict[str, NodeRow], node: str) -> WaitingRow | None:
     row = rows.get(node)
     if row is None:
-        return None  # the node is about to be added
+        return None  # the run has ended, or the node is about to be added
     chain = []
     seen = {node}
     waits_for = row["waits_for"]
@@ -228,38 +315,58 @@ async def _now(home: Home, node: str) -> WaitingRow | None:
     return {**row, "waits_through": chain, "ends_at": ends_at}
 
 
-def _show(
-    node: str, process: str, now: WaitingRow | None, history: NodeHistory, report: Path | None, gaps: LogGaps
-) -> None:
-    if now:
-        shared = "" if process == node else f", in process {process}"
-        pid = "" if now["pid"] is None else f", pid {now['pid']}"
-        sys.stdout.write(f"{node}  {now['state']}{pid}{shared}\n")
-        sys.stdout.write(f"waits for  {_waits(now)}\n")
-        if now["mailbox"] is not None:
-            sys.stdout.write(f"mailbox    {now['mailbox']} waiting, {now['handled']} handled\n")
-        show_troubles([now])
-    else:
+def _show_now(node: str, now: WaitingRow | None, facts: TopologyFacts, findings: list[TroubleFinding]) -> None:
+    if now is None:
         sys.stdout.write(f"{node}  does not run now\n")
+        _show_leader(facts, node)
+        return
+    shared = "" if now["process"] == node else f", in process {now['process']}"
+    pid = "" if now["pid"] is None else f", pid {now['pid']}"
+    sys.stdout.write(f"{node}  {now['state']}{pid}{shared}\n")
+    work = facts.work.get(node)
+    _write(wrapped(_waits(now, work), "waits for  "))
+    work = work or ActorWork()
+    for handler in work.handlers[:HANDLERS_MAX]:
+        _write(wrapped(", at ".join([handler_text(handler), *handler.stack[:1]]), "handler    "))
+    if more := sum(each.count for each in work.handlers[HANDLERS_MAX:]):
+        _write([f"{INDENT}and {more} more, which --json lists"])
+    if now["mailbox"] is not None:
+        sys.stdout.write(f"mailbox    {now['mailbox']} waiting, {now['handled']} handled\n")
+    if not any(each.sort == "flood" and node in each.nodes for each in findings):
+        _write(f"{INDENT}{one_line(line)}" for line in sender_lines(work))
+    _show_leader(facts, node)
+    show_troubles([now])
+
+
+def _show_past(
+    node: str, now: WaitingRow | None, history: NodeHistory, report: Path | None, gaps: LogGaps, *, is_brief: bool
+) -> None:
+    """Print a node's history. Below a named cause it `is_brief`, so that the cause stays on the screen."""
     last_error = now["last_error"] if now else None
     if history.failure is None and gaps.since_ns and last_error:  # the log has lost the failure
         sys.stdout.write(f"last failure: {harmless(last_error)}\n")
+    elif history.failure is not None and is_brief:
+        error = history.failure.get("error") or history.failure.get("because") or history.failure["event"]
+        _write(wrapped(f"{clock_of(time_ns(history.failure))}  {error}", "last failure: "))
     else:
         _show_failure(history.failure, gaps)
     if report is not None:
         sys.stdout.write(f"report     {harmless(shown(report))}\n")
     if history.decisions:
         sys.stdout.write("decided:\n")
-    for event in history.decisions:
+    for event in history.decisions[-BRIEF_KEPT:] if is_brief else history.decisions:
         what = event.get("directive") or str(event["event"]).removeprefix("process_")
         delay_ns = event.get("delay_ns")
         after = f" in {format_duration(delay_ns)}" if isinstance(delay_ns, int) and delay_ns else ""
         if str(event.get("node")).startswith(f"{node}/"):
             what = f"{event['node']}: {what}"
         sys.stdout.write(harmless(f"  {clock_of(time_ns(event))}  {what}{after}: {event.get('because')}") + "\n")
-    if history.printed:
+    printed = history.printed
+    if is_brief:
+        printed = [each for each in printed if not is_filler(each["text"])][-BRIEF_KEPT:]
+    if printed:
         sys.stdout.write("printed last:\n")
-    for event in history.printed:
+    for event in printed:
         text = last_state(event["text"])
         sys.stdout.write(f"  {clock_of(time_ns(event))}  {harmless(text[:PRINTED_LENGTH_MAX])}\n")
 
@@ -272,11 +379,15 @@ def _show_failure(failure: Event | None, gaps: LogGaps) -> None:
         show_event(failure, as_json=False)
 
 
-def _waits(now: WaitingRow) -> str:
+def _waits(now: WaitingRow, work: ActorWork | None) -> str:
     chain = now["waits_through"]
-    if not chain:
-        return now["awaits"] or now["waits_for"] or "nothing"
+    if not chain and work is None:
+        return now["awaits"] or now["waits_for"] or "unknown"
+    if not chain and work is not None:
+        awaited = [*(each.target or each.awaits for each in work.handlers), *work.asks]
+        return names_text(list(dict.fromkeys(awaited))) or "nothing"
     return f"{', which waits for '.join(chain)}, which is {now['ends_at']}"
 
 
+CRASH = FATAL
 History = NodeHistory  # the former name, which programs may import

@@ -46,6 +46,8 @@ class NamedMessage(msgspec.Struct, frozen=True):
     sender: str
     node: str
     place: str
+    cause: int = 0
+    root: int = 0
 
 
 class PathPart(msgspec.Struct):

@@ -174,7 +174,7 @@ def begin(
     except StopIteration as ended:
         _returned(kernel, cell, mail, ended.value)
         return
-    task = Task(cell, coroutine, mail, busy, wait, variables)
+    task = Task(cell, coroutine, mail, busy, wait, variables, since_ns=kernel.now_ns)
     if cell.tasks is None:
         cell.tasks = {}
     cell.tasks[task] = None  # callers find the new task as the last key: see `Dispatcher._hold_place`

@@ -43,6 +43,8 @@ ALARM_STALE = -1
 EXPIRY_PAUSE_NS = 1_000_000
 """The shortest time between two checks of deadlines, since each check goes through all waits."""
 
+FAILED_ASKS_MAX = 256
+
 _NO_TOKEN = -1
 
 
@@ -76,6 +78,8 @@ class Waits:
         self.threads: dict[Cell, Threads] = {}  # for actors with a `thread_pool_size`
         self.commits: list[Cell] = []  # the actors whose syncs begin at the end of this pass
         self.syncs: dict[int, _RunningSync] = {}  # by token
+        self.failed_asks: deque[tuple[int, str, str, str, type[BaseException]]] = deque(maxlen=FAILED_ASKS_MAX)
+        """Time, asker, target, wire name and error of the last asks that have failed, for `zactor why`."""
 
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two passes."""
@@ -129,6 +133,12 @@ class Waits:
             resume(self._kernel, cell, wait)
 
         return wait, announce
+
+    def note_failed(self, ask: Wait, error: BaseException) -> None:
+        """Remember an ask that has ended with an error."""
+        if ask.target is not None:
+            wire = ask.message.name if isinstance(ask.message, Opaque) else getattr(ask.message, "wire", "")
+            self.failed_asks.append((self._kernel.world.now_ns(), ask.cell.name, ask.target.name, wire, type(error)))
 
     def forget(self, wait: Wait) -> None:
         """Remove a `Wait` that will get no result."""
@@ -318,6 +328,8 @@ class Waits:
         now_ns = self._kernel.now_ns
         if now_ns - self.alarm_ns > STALL_NS and self.alarm_ns > 0 and self._kernel.timeline is not None:
             self._kernel.timeline.stalled(self.alarm_ns)
+        if now_ns - self.alarm_ns > STALL_NS and self.alarm_ns > 0 and self._kernel.hooks.on_late_timer is not None:
+            self._kernel.hooks.on_late_timer(now_ns - self.alarm_ns)
         may_hold = self._kernel.hooks.holds_timer is not None
         while heap and heap[0][0] <= now_ns:
             due_ns, _, action = heapq.heappop(heap)

@@ -219,6 +219,8 @@ def answer(
         error.__traceback__ = None
         error.__context__ = None
         error.__cause__ = None
+        if ask.__class__ is Wait and kernel.hooks.can_be_killed:
+            kernel.waits.note_failed(ask, error)
     if ask.__class__ is Wait:
         if error is None and ask.message.__class__ not in kernel.trusted_answers:
             kind: Any = ask.message.__class__
@@ -381,6 +383,8 @@ def settle(kernel: Kernel, wait: Wait, value: object, error: BaseException | Non
     """Queue a value or an error for the next turn of the waiting actor. Only the first result of a `Wait` counts."""
     if kernel.pending.pop(wait.id, None) is None:
         return
+    if error is not None and kernel.hooks.can_be_killed:
+        kernel.waits.note_failed(wait, error)
     cell = wait.cell
     cell.outstanding -= 1
     inputs = cell.inputs

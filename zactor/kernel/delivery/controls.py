@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from msgspec import to_builtins
+
 from zactor.kernel.actors.left_threads import LEFT_THREADS
 from zactor.kernel.asking.cancelling import given_up, take_out
 from zactor.kernel.asking.numbered import unless_durable
@@ -20,6 +22,7 @@ from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.loans import RELEASE
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, CREDIT, Chain, Layouts, Letter
 from zactor.kernel.queries import capacity, describing
+from zactor.kernel.queries.work import work_of
 from zactor.kernel.topics.missed import DROPPED, PUBLISHED
 from zactor.kernel.versions import layouts_of
 from zactor.message import decoder
@@ -54,6 +57,7 @@ class ControlLetters:
             "$cancel": self._on_cancel,
             "$take_back": self._on_take_back,
             "$inspect": self._on_inspect,
+            "$work": self._on_work,
             "$taken": self._on_taken,
             "$durable": self._on_durable,
             "$layout": self._on_layout,
@@ -100,6 +104,15 @@ class ControlLetters:
 
     def _on_inspect(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         self._mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), self._kernel.inspect(link.rights), None)
+
+    def _on_work(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
+        ask = RemoteAsk(link.process, letter.id, 0, ())
+        try:
+            work = to_builtins(work_of(self._kernel)) if link.rights is None else {}
+        except Exception as problem:  # it touches the users' objects, and a look must not end the process
+            self._mailroom.answer(None, ask, None, problem)
+        else:
+            self._mailroom.answer(None, ask, work, None)
 
     def _on_taken(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         self._mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), None, None)

@@ -306,6 +306,7 @@ class IncomingMail:
             cell.paused = set()
         if link.process not in cell.paused:
             cell.paused.add(link.process)
+            self._mailroom.full.note(cell)
             self._mailroom.post_control(link, "$pause", cell.name, "", None)
 
     # --- answers and control letters

@@ -42,6 +42,7 @@ from zactor.kernel.formats.wire import (
     unwrap,
 )
 from zactor.kernel.queries import capacity
+from zactor.kernel.queries.work import FullMailboxes
 from zactor.message import NAME_LENGTH_MAX, Opaque, Ref, detached
 from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import SCALARS
@@ -66,6 +67,7 @@ class Mailroom:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
+        self.full = FullMailboxes()
 
     # --- out
     def deliver(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
@@ -98,6 +100,7 @@ class Mailroom:
             if kernel.timeline is not None:
                 kernel.timeline.shut[cell] = None
         if len(cell.mailbox) >= cell.capacity or cell.waiters:  # senders that wait for capacity come first
+            self.full.note(cell)
             return f"the mailbox of {cell.name} holds {cell.waiting_count()} messages already"
         if getattr(mail.message, "_may_change", False):  # a user may have sent an object that is no `Message`
             self.detach(mail, wait)

@@ -115,6 +115,10 @@ class Inspect(Message[dict[str, Any]], wire="$inspect"):
     """Asks a kernel for the state that `ps` shows. The kernel answers at once, even if all mailboxes are full."""
 
 
+class InspectWork(Message[dict[str, Any]], wire="$work"):
+    """Asks a kernel for the `ActorWork` of its actors. Only the owner of the topology may ask."""
+
+
 class Taken(Message[None], wire="$taken"):
     """Asks a kernel for an empty answer, which proves that all earlier messages on the lane have arrived."""
 
@@ -161,7 +165,7 @@ def lane_of(message: Any) -> int:
             return MAIL
         is_only_nested = len(message.blobs) == 1 and mentions_piece(message.body)
         return MAIL if is_only_nested and not is_large(message.body, message.blobs) else BULK
-    if kind is Inspect:
+    if kind is Inspect or kind is InspectWork:
         return CONTROL
     return BULK if bulk_fields(kind) else MAIL
 

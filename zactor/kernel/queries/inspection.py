@@ -138,7 +138,7 @@ def _about(cell: Cell) -> ActorReport:
         "busy_ns": cell.busy_ns,
         "restarts": 0 if cell.restarts is None else cell.restarts.count,
         "waits_for": waits_for,
-        "awaits": None if busy is None else _awaited(busy.wait),
+        "awaits": None if busy is None else awaited(busy.wait),
         "last_error": None if cell.last_error is None else cell.last_error[:ERROR_LENGTH_MAX],
         "status": status(cell),
     }
@@ -162,7 +162,7 @@ def _add_gauges(about: ActorReport, cell: Cell) -> None:
         about["lags"] = lags(cell.actor)
 
 
-def _awaited(wait: Wait) -> str | None:
+def awaited(wait: Wait) -> str | None:
     """Describe a wait for people, such as "a thread". Return None for an ask."""
     if wait.target is not None:
         return None
@@ -280,6 +280,8 @@ class SlowHandlers:
     def add(self, cell: Cell, mail: Mail, busy_ns: int, count: int) -> None:
         """Note a turn that took too long for `count` inputs. `mail` was the last input."""
         now_ns = self._kernel.world.now_ns()
+        if self._kernel.hooks.on_slow_turn is not None:
+            self._kernel.hooks.on_slow_turn(cell, mail if count <= 1 else None, busy_ns)
         if count > 1 and cell not in self.watched:
             # Any of the inputs may have been slow. For a while, the actor's turns end right after a slow message.
             self.watched.add(cell)

@@ -1,0 +1,138 @@
+"""Tells causes from victims, by following who waits for whom, and whose asks have failed.
+
+A link of the topology proves nothing, so only a real wait or a real failure makes a victim. And the times must fit: a
+trouble explains no ask that failed before it began, or long after it ended.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple, get_args
+
+from zactor.debug.diagnosis.facts import RECENT_NS, TopologyFacts
+from zactor.debug.diagnosis.findings import (
+    SLACK_NS,
+    FindingSort,
+    TroubleFinding,
+    findings_in,
+    handler_text,
+    is_overdue,
+)
+from zactor.debug.runlog import time_ns
+
+CONSEQUENCES = ("wait", "failed_ask")
+"""The sorts of findings that are left out once their cause is known."""
+
+
+class _Dependency(NamedTuple):
+    actor: str
+    target: str
+    text: str
+    failed_ns: int | None = None  # None while the actor waits
+    is_raised: bool = False  # the target's handler has raised, so the target was not merely slow
+
+
+def diagnose(facts: TopologyFacts) -> list[TroubleFinding]:
+    """Return the troubles of a topology with their victims: present ones first, and causes before consequences."""
+    dependents: defaultdict[str, list[_Dependency]] = defaultdict(list)
+    for dependency in _dependencies(facts):
+        for target in facts.actors_at(dependency.target):
+            dependents[target].append(dependency)
+    findings = [*_deadlocks(facts), *findings_in(facts)]
+    for finding in findings:
+        if finding.sort != "clock":
+            _add_victims(finding, dependents)
+    kept = [each for each in findings if not any(_explains(other, each) for other in findings)]
+    down = {node for each in kept if each.sort == "down" for node in each.nodes}
+
+    def rank(finding: TroubleFinding) -> tuple[bool, bool, int, int]:
+        has_ended_node = finding.sort in ("crash", "failure") and not down.isdisjoint(finding.nodes)
+        if finding.until_ns is not None and not has_ended_node:
+            return True, finding.sort in CONSEQUENCES, -finding.until_ns, 0
+        is_victim = any(node in other.victims for other in kept if other.until_ns is None for node in finding.nodes)
+        return False, is_victim, get_args(FindingSort).index(finding.sort), finding.since_ns
+
+    return sorted(kept, key=rank)
+
+
+def concerns(finding: TroubleFinding, nodes: list[str]) -> bool:
+    """Return whether one of some nodes, or a child of theirs, has a trouble or suffers from it."""
+    return any(f"{actor}/".startswith(f"{node}/") for actor in (*finding.nodes, *finding.victims) for node in nodes)
+
+
+def _explains(cause: TroubleFinding, finding: TroubleFinding) -> bool:
+    if finding.sort not in CONSEQUENCES or not _was_present(cause, finding.until_ns):
+        return False
+    if cause.sort in CONSEQUENCES and any(node in finding.victims for node in cause.nodes):
+        return False
+    members = cause.nodes if cause.sort == "deadlock" else []
+    return all(node in cause.victims or node in members for node in finding.nodes)
+
+
+def _was_present(finding: TroubleFinding, at_ns: int | None) -> bool:
+    """Return whether a trouble was there at a time. None means now."""
+    if at_ns is None:
+        return finding.until_ns is None
+    return finding.since_ns - SLACK_NS <= at_ns <= (finding.until_ns or at_ns) + SLACK_NS
+
+
+def _add_victims(finding: TroubleFinding, dependents: dict[str, list[_Dependency]]) -> None:
+    reached = list(finding.nodes)
+    for target in reached:
+        for each in dependents.get(target, ()):
+            if each.actor in reached or not _was_present(finding, each.failed_ns):
+                continue
+            has_raised = finding.sort in ("failure", "failed_ask")
+            if target not in finding.nodes or finding.sort == "deadlock" or each.is_raised == has_raised:
+                reached.append(each.actor)
+                finding.victims[each.actor] = each.text
+
+
+def _dependencies(facts: TopologyFacts) -> Iterator[_Dependency]:
+    for actor, work in facts.work.items():
+        if actor.startswith("@"):
+            continue
+        for handler in work.handlers:
+            if handler.target:
+                place = f" ({handler.stack[0].partition(' in ')[0]})" if handler.stack else ""
+                yield _Dependency(actor, handler.target, handler_text(handler) + place)
+            elif handler.awaits == "a free thread":
+                for other in facts.nodes_in(facts.processes.get(actor)):
+                    if other in facts.work and any(each.awaits == "a thread" for each in facts.work[other].handlers):
+                        yield _Dependency(actor, other, handler_text(handler))
+        for target, message in work.asks.items():
+            yield _Dependency(actor, target, f"awaits the answer of {target} to {message}")
+        for ask in work.failed_asks:
+            if ask.age_ns < RECENT_NS:
+                text = f"asked {ask.target} for {ask.message}, which ended with {ask.error}"
+                yield _Dependency(actor, ask.target, text, facts.now_ns - ask.age_ns, ask.error == "ActorFailed")
+    for event in reversed(facts.recent("dead_letter")):
+        if event.get("sender") in facts.processes:
+            text = f"could not deliver {event.get('message')} to {event.get('target')} ({event.get('reason')})"
+            yield _Dependency(event["sender"], str(event.get("target")), text, time_ns(event))
+    for node, now in facts.nodes.items():
+        for peer in facts.instances_of(node) if now.warnings else ():
+            if peer in facts.nodes and facts.nodes[peer].state not in ("ready", "degraded"):
+                yield _Dependency(node, peer, f"lacks its peer {peer}")
+
+
+def _deadlocks(facts: TopologyFacts) -> Iterator[TroubleFinding]:
+    """Yield each circle of actors that wait only for each other, while a message of the circle cannot begin."""
+    waits = {}
+    for actor, work in facts.work.items():
+        handlers = [each for each in work.handlers if each.is_holding] or work.handlers
+        if len({each.target for each in handlers}) == 1 and is_overdue(handlers[0]):
+            waits[actor] = handlers[0]
+    for first, handler in waits.items():
+        circle = [first]
+        while (target := waits[circle[-1]].target) in waits and target not in circle:
+            circle.append(target)
+        if target == first == min(circle) and any(facts.work[each].waiting for each in circle):
+            evidence = [
+                ", at ".join([f"{each}: {handler_text(waits[each])}", *waits[each].stack[:1]]) for each in circle
+            ]
+            headline = f"deadlock: {' -> '.join([*circle, first])} wait for each other"
+            yield TroubleFinding(
+                "deadlock", circle, headline, evidence, facts.now_ns - handler.age_ns, None, handler.id
+            )

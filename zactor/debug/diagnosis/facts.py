@@ -1,0 +1,93 @@
+"""The facts from which `zactor why` concludes: what the processes answer now, and what the log says."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+
+import msgspec
+
+from zactor.debug.dead_letters import ENDINGS
+from zactor.debug.request.model import RunningHandler
+from zactor.debug.runlog import Event, time_ns
+from zactor.kernel.formats.work import ActorWork
+from zactor.system.exit_codes import UNCLEAN, is_reported_failure
+from zactor.values.event_names import FAILURE_EVENTS, PRINTED, own_name
+
+RECENT_NS = 15 * 60 * 10**9
+"""Older trouble of a running topology is no longer reported."""
+
+EVENTS_MAX = 1000
+"""The most events that are kept of each sort, and the most printed lines of each process."""
+
+SORTS = {
+    **dict.fromkeys(FAILURE_EVENTS, "failure"),
+    **dict.fromkeys(("dead_letter", "dead_letters"), "dead_letter"),
+    **{name: name for name in ("process_crashed", "process_stood_still", "mailbox_full")},
+}
+
+SHIPPED_EVENTS = ("became_leader", "machine_clock_jumped", "clock_stepped")
+"""Shipped kinds log these as users do. So their readers rely on no field."""
+
+
+class NodeNow(msgspec.Struct):
+    """The state of a node, as `ps` shows it. `paused` is a `hung` process that a signal has stopped."""
+
+    state: str
+    because: str = ""
+    warnings: list[str] = []
+
+
+class TopologyFacts(msgspec.Struct):
+    """All that is known of a run. After its end, `nodes` and `work` are empty."""
+
+    processes: dict[str, str]  # by node
+    now_ns: int = 0
+    nodes: dict[str, NodeNow] = {}
+    work: dict[str, ActorWork] = {}  # by actor; a node is missing if its work is unknown
+    running: dict[str, RunningHandler] = {}  # by silent process, from its recording
+    blocked: dict[str, Event] = {}  # by process: a `process_blocked` whose stall has not ended
+    printed: dict[str, deque[str]] = {}  # by process: the output past Python since its last stall
+    events: dict[str, deque[Event]] = {}  # by sort
+
+    def read(self, events: Iterable[Event]) -> None:
+        """Take what matters from a run's log."""
+        for event in events:
+            name = own_name(event)
+            process = str(event.get("node" if name in ENDINGS else "process"))
+            sort = SORTS.get(name) or (event["event"] if event.get("event") in SHIPPED_EVENTS else "")
+            if name == "process_blocked":
+                self.blocked[process] = event
+            elif name == PRINTED and not event.get("node"):
+                self.printed.setdefault(process, deque(maxlen=EVENTS_MAX)).append(str(event.get("text")))
+            elif name == "process_stood_still" or name in ENDINGS:
+                self.blocked.pop(process, None)
+                self.printed.pop(process, None)
+                because = str(event.get("because"))
+                if name in ENDINGS and UNCLEAN.search(because) and not is_reported_failure(because):
+                    sort = "death"
+            if sort:
+                self.events.setdefault(sort, deque(maxlen=EVENTS_MAX)).append(event)
+
+    def recent(self, sort: str) -> list[Event]:
+        """Return the recent events of a sort, oldest first. After the end of a run, all count as recent."""
+        return [each for each in self.events.get(sort, ()) if time_ns(each) > self.now_ns - RECENT_NS]
+
+    def nodes_in(self, process: object) -> list[str]:
+        """Return the nodes of a process."""
+        return [node for node, its in self.processes.items() if its == process]
+
+    def instances_of(self, address: str) -> list[str]:
+        """Return all instances of the node to which an instance, a child or an entity belongs."""
+        return [node for node in self.processes if group_of(node) == group_of(address)]
+
+    def actors_at(self, address: str) -> list[str]:
+        """Return the known actors that may serve an address: itself, the node of a child, or an entity's hosts."""
+        if address in self.processes or address in self.work:
+            return [address]
+        return [node for node in self.processes if address.startswith(f"{node}/")] or self.instances_of(address)
+
+
+def group_of(address: object) -> str:
+    """Return `store` for `store/0` and for `store:key`."""
+    return str(address).partition(":")[0].partition("/")[0]

@@ -1,0 +1,305 @@
+"""Finds each trouble of a topology by itself: hangs, floods, crashes, failures, pauses and jumps of clocks.
+
+A finding says only what was seen. `causes.py` decides which findings follow from others.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Literal, TypeAlias
+
+import msgspec
+
+from zactor.debug.diagnosis.facts import TopologyFacts, group_of
+from zactor.debug.runlog import Event, clock_of, time_ns
+from zactor.kernel.formats.work import ActorWork, OpenHandlers
+from zactor.message import format_id
+from zactor.system.stacks import calls_in, dumped_threads, users_calls
+from zactor.values.phrases import shortened
+
+LONG_NS = 10**9
+"""A handler that is open for longer is worth a look."""
+
+LONG_MAILBOX = 100
+NAMES_MAX = 4
+STEP_MS_MIN = 100
+
+SLACK_NS = 2 * 10**9
+"""Times of different processes that are so close count as the same."""
+
+FindingSort: TypeAlias = Literal[
+    "deadlock", "silent", "hang", "crash", "flood", "failure", "down", "pause", "clock", "warning", "wait", "failed_ask"
+]
+"""The sorts of trouble. An earlier sort is more often a cause, and a later one a consequence."""
+
+_OF_ANOTHER = re.compile(r"\S+ (AskTimeout|DeadlineExceeded|Overloaded|ConnectionLost|ActorFailed|ActorStopped)\b")
+
+
+class TroubleFinding(msgspec.Struct, eq=False):
+    """One trouble of `nodes`. `since_ns` is 0 if its start is unknown, and `until_ns` is None while it lasts."""
+
+    sort: FindingSort
+    nodes: list[str]
+    headline: str
+    evidence: list[str] = []
+    since_ns: int = 0
+    until_ns: int | None = None
+    message_id: str = ""
+    victims: dict[str, str] = {}  # what each one suffers, the nearest first
+
+
+def findings_in(facts: TopologyFacts) -> list[TroubleFinding]:
+    """Return the troubles that show at single nodes."""
+    finders = (_states, _hangs, _floods, _crashes, _failures, _pauses, _clocks)
+    return [finding for finder in finders for finding in finder(facts)]
+
+
+def span_text(span_ns: float) -> str:
+    """Return a duration, as exact as people need it."""
+    if span_ns < 10**9:
+        return f"{max(0, span_ns) / 1e6:.0f} ms"
+    return f"{span_ns / 1e9:.1f} s" if span_ns < 120e9 else f"{span_ns / 60e9:.0f} min"
+
+
+def names_text(names: list[str]) -> str:
+    """List some names, and count the others."""
+    more = f" and {len(names) - NAMES_MAX} more" if names[NAMES_MAX:] else ""
+    return ", ".join(names[:NAMES_MAX]) + more
+
+
+def stack_lines(stack: list[str]) -> list[str]:
+    """Return a line for each call, the innermost first."""
+    return [f"{'called from' if index else 'at'} {call}" for index, call in enumerate(stack)]
+
+
+def handler_text(handler: OpenHandlers) -> str:
+    """Say what a handler awaits, and since when it is open."""
+    alike = f" (and {handler.count - 1} alike)" if handler.count > 1 else ""
+    if handler.is_left:
+        return f"a thread{alike} still runs after {span_text(handler.age_ns)}, though its handler has ended"
+    return f"{handler.message}{alike}, open for {span_text(handler.age_ns)}, awaits {handler.awaits}"
+
+
+def sender_lines(work: ActorWork) -> list[str]:
+    """Return a line for each of the largest shares of a mailbox."""
+    shown = work.senders[:NAMES_MAX]
+    rest = work.waiting - sum(each.count for each in shown)
+    lines = [f"{each.count:6} {each.message} from {each.sender}" for each in shown]
+    return [*lines, f"{rest:6} others"] if rest else lines
+
+
+def is_overdue(handler: OpenHandlers) -> bool:
+    """Return whether a handler holds somebody up. A loop in the background or a shipped long poll does not."""
+    is_in_the_way = handler.is_holding or handler.is_left or (handler.is_asked and bool(handler.stack))
+    return is_in_the_way and handler.age_ns >= LONG_NS
+
+
+def leader_lines(facts: TopologyFacts, node: str) -> list[str]:
+    """Describe the last change of leader in a node's group, and what happened to the old leader at that time."""
+    elections = [each for each in facts.events.get("became_leader", ()) if group_of(each.get("node")) == group_of(node)]
+    if not elections or "shard" in elections[-1]:
+        return []
+    last = elections[-1]
+    at_ns = time_ns(last)
+    epoch = "".join(f" ({name} {last[name]})" for name in ("term", "ballot") if name in last)
+    line = f"{last['node']} was elected at {clock_of(at_ns)}{epoch}"
+    if len(elections) == 1:
+        return [line]
+    old = elections[-2]
+    lines = [f"{line}; the leader before was {old['node']}"]
+    for stall in facts.events.get("process_stood_still", ()):
+        if stall["process"] == old.get("process") and _start_ns(stall) < at_ns < time_ns(stall) + SLACK_NS:
+            lines[1:] = [f"at that time the process of {old['node']} {_stall_text(stall)}:", stall["because"]]
+    for death in facts.events.get("death", ()):
+        if death["node"] == old.get("process") and time_ns(old) < time_ns(death) < at_ns:
+            lines[1:] = [f"the process of {old['node']} had died at {clock_of(time_ns(death))}: {death['because']}"]
+    return lines
+
+
+def _states(facts: TopologyFacts) -> Iterator[TroubleFinding]:
+    silent = set()
+    for node, now in facts.nodes.items():
+        if now.state in ("hung", "paused", "no answer", "away"):
+            if facts.processes[node] not in silent:
+                silent.add(facts.processes[node])
+                yield _silence(facts, node)
+        elif now.warnings:
+            yield TroubleFinding("warning", [node], f"{node} warns: {now.warnings[0]}", now.warnings[1:NAMES_MAX])
+        elif now.state != "ready" and not any(map(is_overdue, facts.work.get(node, ActorWork()).handlers)):
+            yield TroubleFinding("down", [node], f"{node} is {now.state}", now.because.splitlines()[:1])
+
+
+def _silence(facts: TopologyFacts, node: str) -> TroubleFinding:
+    """Explain a process that does not answer: by its own last words, its dumped stacks, and its recording."""
+    process = facts.processes[node]
+    nodes = facts.nodes_in(process)
+    now = facts.nodes[node]
+    subject = f"the process of {names_text(nodes)}"
+    if now.state == "paused":
+        return TroubleFinding("silent", nodes, f"{subject} is paused by a signal or a debugger", [now.because])
+    blocked = facts.blocked.get(process, {})
+    running = facts.running.get(process)
+    dumped = [users_calls(each.calls) for each in dumped_threads(facts.printed.get(process, ()))]
+    if now.state == "away" or not (blocked or running or any(dumped)):
+        return TroubleFinding("silent", nodes, f"{subject} does not answer; the cause is unknown", [now.because])
+    finding = TroubleFinding("silent", nodes, f"{subject} is blocked", ["its stack is unknown"])
+    actor = blocked.get("node")
+    message = blocked.get("message", "a handler or a hook")
+    if blocked:
+        finding.since_ns = time_ns(blocked) - blocked["blocked_ms"] * 10**6
+        finding.message_id = blocked.get("message_id", "")
+        finding.evidence = stack_lines(blocked["stack"]) or ["no code of yours is on its stack", now.because]
+    elif any(dumped):
+        stacks = dumped[-1:] if dumped[-1] else dumped
+        holder = "C code holds the GIL" if dumped[-1] else "C code holds the GIL, in one of these threads:"
+        finding.evidence = [holder, *(line for stack in stacks for line in stack_lines(stack))]
+    if running is not None:
+        actor = running.actor
+        finding.since_ns = finding.since_ns or running.since_ns
+        for each in running.messages:
+            if len(running.messages) == 1 or format_id(each.id) == finding.message_id:
+                message = shortened(each.text, 60) + (f" ({each.place})" if each.place and not blocked else "")
+                finding.message_id = format_id(each.id)
+    if actor:
+        finding.headline = (
+            f"{actor} has blocked its process for {span_text(facts.now_ns - finding.since_ns)}, in {message}"
+        )
+        finding.victims = {each: f"shares the process {process}" for each in nodes if each != actor}
+    return finding
+
+
+def _hangs(facts: TopologyFacts) -> Iterator[TroubleFinding]:
+    for actor, work in facts.work.items():
+        for handler in filter(is_overdue, work.handlers):
+            evidence = stack_lines(handler.stack)
+            if handler.is_holding:
+                evidence.append(f"{actor} takes no other message meanwhile: {work.waiting} waiting")
+            if handler.target in facts.work and (laters := facts.work[handler.target].laters):
+                evidence.append(f"{handler.target} has put off {laters} of its answers with self.later()")
+            sort: FindingSort = "wait" if handler.target or handler.awaits in ("a result", "a free thread") else "hang"
+            since_ns = facts.now_ns - handler.age_ns
+            yield TroubleFinding(
+                sort, [actor], f"{actor}: {handler_text(handler)}", evidence, since_ns, None, handler.id
+            )
+
+
+def _floods(facts: TopologyFacts) -> Iterator[TroubleFinding]:
+    refused = {
+        each.get("target"): time_ns(each) for each in facts.recent("dead_letter") if each.get("reason") == "full"
+    }
+    full = {each["node"]: each for each in facts.recent("mailbox_full")}
+    for actor in {**facts.work, **full}:
+        work = facts.work.get(actor, ActorWork())
+        if any(each.is_holding and is_overdue(each) for each in work.handlers):
+            continue  # its senders are not to blame
+        past = []
+        if event := full.get(actor):
+            share = f"{event['count']} of {event['waiting']} were {event['message']} from {event['largest_sender']}"
+            past = [f"the mailbox of {actor} was full at {clock_of(time_ns(event))}: {share}"]
+        if work.senders and work.waiting >= min(LONG_MAILBOX, max(2, work.capacity // 2)):
+            largest = work.senders[0]
+            most = f", most of them from {largest.sender}" if largest.count > 0.6 * work.waiting else ""
+            evidence = [*sender_lines(work), *past, *(f"now {handler_text(each)}" for each in work.handlers[:1])]
+            yield TroubleFinding("flood", [actor], f"{actor} has {work.waiting} waiting messages{most}", evidence)
+        elif past and actor in refused:
+            yield TroubleFinding("flood", [actor], past[0], until_ns=refused[actor])
+
+
+def _crashes(facts: TopologyFacts) -> Iterator[TroubleFinding]:
+    crashes = facts.recent("process_crashed")
+    explained = {each["process"] for each in crashes}
+    deaths = [each | {"process": each["node"]} for each in facts.recent("death") if each["node"] not in explained]
+    alike: dict[object, list[Event]] = {}
+    for event in crashes + deaths:
+        alike.setdefault((group_of(event["node"]), event.get("signal"), event.get("running")), []).append(event)
+    for events in alike.values():
+        last = events[-1]
+        running = last.get("message") or last.get("running", "unknown")
+        unblamed = {"no handler": "while no handler ran", "unknown": "and what it ran is unknown"}
+        what = f"{last.get('signal') or last['because']} {unblamed.get(running, f'in {running}')}"
+        finding = _repeated("crash", events, "crashed", what, stack_lines(last.get("stack", [])))
+        if last.get("signal") in ("SIGKILL", "SIGTERM"):
+            finding.evidence.append("this signal comes from outside: a person, a program, or a lack of memory")
+        if len(events) > 1 and last.get("root_id") and all(each.get("root_id") == last["root_id"] for each in events):
+            finding.evidence.append(f"all {len(events)} crashes belong to one request")
+        finding.nodes = sorted({node for each in events for node in facts.nodes_in(each["process"])})
+        yield finding
+
+
+def _failures(facts: TopologyFacts) -> Iterator[TroubleFinding]:
+    alike: dict[tuple[str, bool, tuple[str, ...]], list[Event]] = {}
+    for event in facts.recent("failure"):
+        last_traceback = str(event.get("traceback")).rpartition("Traceback (most")[2]
+        calls = tuple(users_calls(reversed(calls_in(last_traceback.splitlines()))))
+        is_of_another = bool(_OF_ANOTHER.match(str(event.get("error"))))
+        alike.setdefault((group_of(event.get("node")), is_of_another, calls), []).append(event)
+    for (_, is_of_another, stack), events in alike.items():
+        last = events[-1]
+        error = str(last.get("error") or last["event"]).removeprefix(f"{last.get('node')}: ").partition("\n")[0]
+        during = last.get("message") if last.get("where") == "handler" else last.get("where", last["event"])
+        evidence = [f"in {during}", *stack_lines(list(stack[:3]))]
+        if error.startswith("AskCycle"):
+            yield _repeated("deadlock", events, "ran into a deadlock", error, evidence)
+        else:
+            yield _repeated("failed_ask" if is_of_another else "failure", events, "failed", error, evidence)
+
+
+def _repeated(sort: FindingSort, events: list[Event], verb: str, what: str, evidence: list[str]) -> TroubleFinding:
+    nodes = sorted({str(each.get("node")) for each in events})
+    last = events[-1]
+    times = f" {len(events)} times, last" if len(events) > 1 else ""
+    headline = f"{names_text(nodes)} {verb}{times} at {clock_of(time_ns(last))}: {what}"
+    return TroubleFinding(
+        sort, nodes, headline, evidence, time_ns(events[0]), time_ns(last), last.get("message_id", "")
+    )
+
+
+def _pauses(facts: TopologyFacts) -> Iterator[TroubleFinding]:
+    stalls = [each for each in facts.recent("process_stood_still") if each["still_ms"] * 10**6 >= LONG_NS]
+    stalls = [each for each in stalls if each.get("message") != "a hook"]  # a slow start is no trouble
+    longest = {each["process"]: each for each in sorted(stalls, key=lambda each: each["still_ms"])}
+    for process, stall in longest.items():
+        nodes = facts.nodes_in(process)
+        own = [each for each in stalls if each["process"] == process]
+        evidence = [stall["because"], *stack_lines(stall.get("stack", []))]
+        if len(own) > 1:
+            evidence.append(f"that is the longest of {len(own)} times; last it {_stall_text(own[-1])}")
+        for node in nodes:
+            lines = leader_lines(facts, node)
+            if any(f"{node} {_stall_text(stall)}" in line for line in lines):
+                evidence.append(f"meanwhile {lines[0]}")
+        headline = f"the process of {names_text(nodes) or process} {_stall_text(stall)}"
+        number = stall.get("message_id", "")
+        yield TroubleFinding("pause", nodes, headline, evidence, _start_ns(own[0]), time_ns(own[-1]), number)
+
+
+def _start_ns(stall: Event) -> int:
+    return time_ns(stall) - int(stall["still_ms"]) * 10**6
+
+
+def _stall_text(stall: Event) -> str:
+    return f"stood still for {span_text(stall['still_ms'] * 1e6)}, until {clock_of(time_ns(stall))}"
+
+
+def _clocks(facts: TopologyFacts) -> Iterator[TroubleFinding]:
+    """Yield the jumps of clocks. A step soon after the jump of a master is told together with that jump."""
+    jumps = []
+    for node, event in {str(each.get("node")): each for each in facts.recent("machine_clock_jumped")}.items():
+        at_ns = time_ns(event)
+        headline = f"the machine's clock of {node} was set by {event.get('by')} at {clock_of(at_ns)}"
+        jumps.append(TroubleFinding("clock", [node], headline, [], at_ns, at_ns))
+    steps = [each for each in facts.recent("clock_stepped") if isinstance(each.get("by_ms"), float)]
+    for event in {each.get("node"): each for each in steps if abs(each["by_ms"]) >= STEP_MS_MIN}.values():
+        at_ns = time_ns(event)
+        nodes = facts.nodes_in(event.get("process"))
+        text = f"{event.get('node')} stepped the clock of {names_text(nodes)} by {event['by_ms'] / 1000:+.1f} s"
+        jump = next((each for each in jumps if -SLACK_NS < at_ns - each.since_ns < 30 * 10**9), None)
+        if jump is None:
+            yield TroubleFinding(
+                "clock", nodes, f"{text} at {clock_of(at_ns)}", [str(event.get("because"))], at_ns, at_ns
+            )
+        else:
+            jump.nodes += nodes
+            jump.evidence.append(f"then {text}")
+    yield from jumps

@@ -1,0 +1,49 @@
+"""Fits findings on a screen: the answer first, then the evidence, then the victims."""
+
+from __future__ import annotations
+
+import textwrap
+
+from zactor.debug.diagnosis.findings import TroubleFinding, names_text
+from zactor.values.text import one_line
+
+WIDTH = 100
+VICTIMS_MAX = 5
+EVIDENCE_MAX = 8
+
+
+def wrapped(text: str, head: str = "") -> list[str]:
+    """Return a text after its `head`, in at most three lines."""
+    indent = " " * (len(head) + 2)
+    return textwrap.wrap(
+        one_line(text), WIDTH, initial_indent=head, subsequent_indent=indent, max_lines=3, break_on_hyphens=False
+    )
+
+
+def finding_lines(findings: list[TroubleFinding], lines_max: int, trace: str) -> list[str]:
+    """Describe findings. Those that do not fit get only their headlines, or are counted. `trace` is that command."""
+    lines: list[str] = []
+    for index, finding in enumerate(findings):
+        headline = wrapped(finding.headline, "now      " if finding.until_ns is None else "earlier  ")
+        details = [line for text in _details(finding, trace) for line in wrapped(text, " " * 11)]
+        free = lines_max - len(lines) - len(headline) - 1
+        if index and free < 0:
+            return [*lines, f"and {len(findings) - index} more, which --json lists"]
+        lines += headline
+        if not index or len(details) + min(3, len(findings) - index - 1) <= free:
+            lines += details
+    return lines
+
+
+def _details(finding: TroubleFinding, trace: str) -> list[str]:
+    alike: dict[str, list[str]] = {}
+    for victim, text in finding.victims.items():
+        alike.setdefault(text, []).append(victim)
+    groups = list(alike.items())
+    lines = finding.evidence[:EVIDENCE_MAX]
+    lines += [f"affects {names_text(sorted(victims))}: {text}" for text, victims in groups[:VICTIMS_MAX]]
+    if rest := [victim for _, victims in groups[VICTIMS_MAX:] for victim in victims]:
+        lines.append(f"also affects {names_text(rest)}")
+    if finding.message_id:
+        lines.append(f"see: {trace.replace('{}', finding.message_id, 1)}")
+    return lines
