@@ -170,6 +170,15 @@ def test_a_report_tells_of_the_nodes_that_a_program_may_watch_and_of_nothing_els
     assert sorted(layouts) == sorted([Count.wire, Load.wire])
 
 
+def test_a_program_learns_nothing_of_open_handlers() -> None:
+    virtual, _, program = joined(Rights("report", nodes=("open",)))
+
+    program.letter("$work", "back", (), OWN + 1, ask=ASK)
+    virtual.run(seconds=0.01)
+
+    assert not [body for kind, _, body in program.letters() if kind.startswith("$reply")]
+
+
 def test_a_frame_of_which_a_part_is_forbidden_brings_the_rest_with_its_bulk() -> None:
     virtual, back, program = joined(Rights("report", nodes=("open",)))
     batch = FrameBuilder()

@@ -42,7 +42,11 @@ def events(project: Path) -> list[dict[str, Any]]:
 
 def logged(project: Path, *options: str) -> list[dict[str, Any]]:
     lines = zactor("logs", *FILE, "--json", *options, folder=project).stdout.splitlines()
-    return [event for event in map(json.loads, lines) if event["event"] not in ("books", "slow_handler")]
+    return [
+        event
+        for event in map(json.loads, lines)
+        if event["event"] not in ("books", "slow_handler", "process_stood_still")
+    ]
 
 
 def of(events: list[dict[str, Any]], node: str) -> list[dict[str, Any]]:

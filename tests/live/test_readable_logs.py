@@ -76,7 +76,11 @@ def say(launched: Launched, *words: str) -> str:
 def events(launched: Launched, *flags: str) -> list[dict[str, Any]]:
     """Those of the log, without the ones that only a busy computer causes."""
     found = map(json.loads, say(launched, "logs", "--json", *flags).splitlines())
-    return [each for each in found if each["event"] not in ("slow_handler", "warning_begun", "warning_ended")]
+    return [
+        each
+        for each in found
+        if each["event"] not in ("slow_handler", "process_stood_still", "warning_begun", "warning_ended")
+    ]
 
 
 def test_a_start_has_one_line_for_a_keyed_node_unless_debug_is_asked_for(launched: Launched) -> None:

@@ -72,7 +72,7 @@ def have_printed(launched: Launched, node: str, how: str) -> None:
 def lines_of(folder: Path) -> list[str]:
     """The output of `logs`, without times and warnings that depend on how busy this machine is."""
     lines = zactor("logs", folder=folder).stdout.splitlines()
-    return [" ".join(line.split()[1:]) for line in lines if "slow_handler" not in line]
+    return [" ".join(line.split()[1:]) for line in lines if "slow_handler" not in line and "stood_still" not in line]
 
 
 @pytest.mark.parametrize("options", [[], ["--inline"]])

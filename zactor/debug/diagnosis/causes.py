@@ -12,6 +12,7 @@ from typing import NamedTuple, get_args
 
 from zactor.debug.diagnosis.facts import RECENT_NS, TopologyFacts
 from zactor.debug.diagnosis.findings import (
+    LONG_NS,
     SLACK_NS,
     FindingSort,
     TroubleFinding,
@@ -30,7 +31,8 @@ class _Dependency(NamedTuple):
     target: str
     text: str
     failed_ns: int | None = None  # None while the actor waits
-    is_raised: bool = False  # the target's handler has raised, so the target was not merely slow
+    error: str = ""
+    is_brief: bool = False  # a wait that has only just begun
 
 
 def diagnose(facts: TopologyFacts) -> list[TroubleFinding]:
@@ -44,11 +46,15 @@ def diagnose(facts: TopologyFacts) -> list[TroubleFinding]:
         if finding.sort != "clock":
             _add_victims(finding, dependents)
     kept = [each for each in findings if not any(_explains(other, each) for other in findings)]
-    down = {node for each in kept if each.sort == "down" for node in each.nodes}
+    fatal = []  # a node that is down has passed the trouble of its last failure on
+    for down in (each for each in kept if each.sort == "down"):
+        ends = [each for each in kept if each.sort in ("crash", "failure") and down.nodes[0] in each.nodes]
+        if ends and facts.nodes[down.nodes[0]].state in ("gone", "restarting"):
+            fatal.append(max(ends, key=lambda each: each.until_ns or 0))
+            fatal[-1].victims |= down.victims
 
     def rank(finding: TroubleFinding) -> tuple[bool, bool, int, int]:
-        has_ended_node = finding.sort in ("crash", "failure") and not down.isdisjoint(finding.nodes)
-        if finding.until_ns is not None and not has_ended_node:
+        if finding.until_ns is not None and finding not in fatal:
             return True, finding.sort in CONSEQUENCES, -finding.until_ns, 0
         is_victim = any(node in other.victims for other in kept if other.until_ns is None for node in finding.nodes)
         return False, is_victim, get_args(FindingSort).index(finding.sort), finding.since_ns
@@ -74,7 +80,8 @@ def _was_present(finding: TroubleFinding, at_ns: int | None) -> bool:
     """Return whether a trouble was there at a time. None means now."""
     if at_ns is None:
         return finding.until_ns is None
-    return finding.since_ns - SLACK_NS <= at_ns <= (finding.until_ns or at_ns) + SLACK_NS
+    spans = finding.spans_ns or [(finding.since_ns, finding.until_ns or at_ns)]
+    return any(start_ns - SLACK_NS <= at_ns <= end_ns + SLACK_NS for start_ns, end_ns in spans)
 
 
 def _add_victims(finding: TroubleFinding, dependents: dict[str, list[_Dependency]]) -> None:
@@ -83,10 +90,21 @@ def _add_victims(finding: TroubleFinding, dependents: dict[str, list[_Dependency
         for each in dependents.get(target, ()):
             if each.actor in reached or not _was_present(finding, each.failed_ns):
                 continue
-            has_raised = finding.sort in ("failure", "failed_ask")
-            if target not in finding.nodes or finding.sort == "deadlock" or each.is_raised == has_raised:
+            if target not in finding.nodes or _can_cause(finding, each):
                 reached.append(each.actor)
-                finding.victims[each.actor] = each.text
+                finding.victims.setdefault(each.actor, each.text)
+
+
+def _can_cause(finding: TroubleFinding, dependency: _Dependency) -> bool:
+    """Return whether a trouble of this sort makes its direct askers wait or fail in this way."""
+    has_raised = dependency.error == "ActorFailed"
+    if finding.sort in ("failure", "failed_ask"):
+        return has_raised
+    if finding.sort == "crash":
+        return not has_raised and dependency.error != "AskTimeout"
+    if finding.sort in ("hang", "wait", "warning") and dependency.is_brief:
+        return False
+    return not has_raised or finding.sort == "deadlock"
 
 
 def _dependencies(facts: TopologyFacts) -> Iterator[_Dependency]:
@@ -96,7 +114,9 @@ def _dependencies(facts: TopologyFacts) -> Iterator[_Dependency]:
         for handler in work.handlers:
             if handler.target:
                 place = f" ({handler.stack[0].partition(' in ')[0]})" if handler.stack else ""
-                yield _Dependency(actor, handler.target, handler_text(handler) + place)
+                yield _Dependency(
+                    actor, handler.target, handler_text(handler) + place, is_brief=handler.age_ns < LONG_NS // 4
+                )
             elif handler.awaits == "a free thread":
                 for other in facts.nodes_in(facts.processes.get(actor)):
                     if other in facts.work and any(each.awaits == "a thread" for each in facts.work[other].handlers):
@@ -106,7 +126,7 @@ def _dependencies(facts: TopologyFacts) -> Iterator[_Dependency]:
         for ask in work.failed_asks:
             if ask.age_ns < RECENT_NS:
                 text = f"asked {ask.target} for {ask.message}, which ended with {ask.error}"
-                yield _Dependency(actor, ask.target, text, facts.now_ns - ask.age_ns, ask.error == "ActorFailed")
+                yield _Dependency(actor, ask.target, text, facts.now_ns - ask.age_ns, ask.error)
     for event in reversed(facts.recent("dead_letter")):
         if event.get("sender") in facts.processes:
             text = f"could not deliver {event.get('message')} to {event.get('target')} ({event.get('reason')})"

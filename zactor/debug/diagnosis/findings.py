@@ -24,6 +24,7 @@ LONG_NS = 10**9
 LONG_MAILBOX = 100
 NAMES_MAX = 4
 STEP_MS_MIN = 100
+FOLLOWS_NS = 30 * 10**9
 
 SLACK_NS = 2 * 10**9
 """Times of different processes that are so close count as the same."""
@@ -47,6 +48,7 @@ class TroubleFinding(msgspec.Struct, eq=False):
     until_ns: int | None = None
     message_id: str = ""
     victims: dict[str, str] = {}  # what each one suffers, the nearest first
+    spans_ns: list[tuple[int, int]] = []  # start and end of each time, if the trouble came and went
 
 
 def findings_in(facts: TopologyFacts) -> list[TroubleFinding]:
@@ -127,7 +129,13 @@ def _states(facts: TopologyFacts) -> Iterator[TroubleFinding]:
         elif now.warnings:
             yield TroubleFinding("warning", [node], f"{node} warns: {now.warnings[0]}", now.warnings[1:NAMES_MAX])
         elif now.state != "ready" and not any(map(is_overdue, facts.work.get(node, ActorWork()).handlers)):
-            yield TroubleFinding("down", [node], f"{node} is {now.state}", now.because.splitlines()[:1])
+            is_of_another = now.state == "restarting" and _OF_ANOTHER.match(now.because)
+            yield TroubleFinding(
+                "failed_ask" if is_of_another else "down",
+                [node],
+                f"{node} is {now.state}",
+                now.because.splitlines()[:1],
+            )
 
 
 def _silence(facts: TopologyFacts, node: str) -> TroubleFinding:
@@ -199,11 +207,18 @@ def _floods(facts: TopologyFacts) -> Iterator[TroubleFinding]:
             past = [f"the mailbox of {actor} was full at {clock_of(time_ns(event))}: {share}"]
         if work.senders and work.waiting >= min(LONG_MAILBOX, max(2, work.capacity // 2)):
             largest = work.senders[0]
+            since_ns = min((time_ns(each) for each in facts.recent("mailbox_full") if each["node"] == actor), default=0)
             most = f", most of them from {largest.sender}" if largest.count > 0.6 * work.waiting else ""
-            evidence = [*sender_lines(work), *past, *(f"now {handler_text(each)}" for each in work.handlers[:1])]
-            yield TroubleFinding("flood", [actor], f"{actor} has {work.waiting} waiting messages{most}", evidence)
+            evidence = [
+                *sender_lines(work),
+                *past,
+                *(f"its handler of {handler_text(each)}" for each in work.handlers[:1]),
+            ]
+            yield TroubleFinding(
+                "flood", [actor], f"{actor} has {work.waiting} waiting messages{most}", evidence, since_ns
+            )
         elif past and actor in refused:
-            yield TroubleFinding("flood", [actor], past[0], until_ns=refused[actor])
+            yield TroubleFinding("flood", [actor], past[0], [], time_ns(full[actor]), refused[actor])
 
 
 def _crashes(facts: TopologyFacts) -> Iterator[TroubleFinding]:
@@ -215,10 +230,12 @@ def _crashes(facts: TopologyFacts) -> Iterator[TroubleFinding]:
         alike.setdefault((group_of(event["node"]), event.get("signal"), event.get("running")), []).append(event)
     for events in alike.values():
         last = events[-1]
-        running = last.get("message") or last.get("running", "unknown")
-        unblamed = {"no handler": "while no handler ran", "unknown": "and what it ran is unknown"}
+        running = last.get("message") or last.get("running")
+        unblamed = {"no handler": "while no handler ran", "unknown": "and what it ran is unknown", None: ""}
         what = f"{last.get('signal') or last['because']} {unblamed.get(running, f'in {running}')}"
-        finding = _repeated("crash", events, "crashed", what, stack_lines(last.get("stack", [])))
+        finding = _repeated(
+            "crash", events, "crashed" if running else "died", what.strip(), stack_lines(last.get("stack", []))
+        )
         if last.get("signal") in ("SIGKILL", "SIGTERM"):
             finding.evidence.append("this signal comes from outside: a person, a program, or a lack of memory")
         if len(events) > 1 and last.get("root_id") and all(each.get("root_id") == last["root_id"] for each in events):
@@ -238,7 +255,10 @@ def _failures(facts: TopologyFacts) -> Iterator[TroubleFinding]:
         last = events[-1]
         error = str(last.get("error") or last["event"]).removeprefix(f"{last.get('node')}: ").partition("\n")[0]
         during = last.get("message") if last.get("where") == "handler" else last.get("where", last["event"])
-        evidence = [f"in {during}", *stack_lines(list(stack[:3]))]
+        evidence = [
+            f"in {during}" + (f", for the key {last['key']}" if "key" in last else ""),
+            *stack_lines(list(stack[:3])),
+        ]
         if error.startswith("AskCycle"):
             yield _repeated("deadlock", events, "ran into a deadlock", error, evidence)
         else:
@@ -250,9 +270,9 @@ def _repeated(sort: FindingSort, events: list[Event], verb: str, what: str, evid
     last = events[-1]
     times = f" {len(events)} times, last" if len(events) > 1 else ""
     headline = f"{names_text(nodes)} {verb}{times} at {clock_of(time_ns(last))}: {what}"
-    return TroubleFinding(
-        sort, nodes, headline, evidence, time_ns(events[0]), time_ns(last), last.get("message_id", "")
-    )
+    spans = [(time_ns(each), time_ns(each)) for each in events]
+    number = last.get("message_id", "")
+    return TroubleFinding(sort, nodes, headline, evidence, time_ns(events[0]), time_ns(last), number, spans_ns=spans)
 
 
 def _pauses(facts: TopologyFacts) -> Iterator[TroubleFinding]:
@@ -265,13 +285,18 @@ def _pauses(facts: TopologyFacts) -> Iterator[TroubleFinding]:
         evidence = [stall["because"], *stack_lines(stall.get("stack", []))]
         if len(own) > 1:
             evidence.append(f"that is the longest of {len(own)} times; last it {_stall_text(own[-1])}")
+        peers: dict[str, str] = {}
         for node in nodes:
             lines = leader_lines(facts, node)
             if any(f"{node} {_stall_text(stall)}" in line for line in lines):
                 evidence.append(f"meanwhile {lines[0]}")
+                peers |= {each: "lost their leader" for each in facts.instances_of(node) if each not in nodes}
+        spans = [(_start_ns(each), time_ns(each)) for each in own]
         headline = f"the process of {names_text(nodes) or process} {_stall_text(stall)}"
         number = stall.get("message_id", "")
-        yield TroubleFinding("pause", nodes, headline, evidence, _start_ns(own[0]), time_ns(own[-1]), number)
+        yield TroubleFinding(
+            "pause", nodes, headline, evidence, _start_ns(own[0]), time_ns(own[-1]), number, peers, spans
+        )
 
 
 def _start_ns(stall: Event) -> int:
@@ -294,7 +319,8 @@ def _clocks(facts: TopologyFacts) -> Iterator[TroubleFinding]:
         at_ns = time_ns(event)
         nodes = facts.nodes_in(event.get("process"))
         text = f"{event.get('node')} stepped the clock of {names_text(nodes)} by {event['by_ms'] / 1000:+.1f} s"
-        jump = next((each for each in jumps if -SLACK_NS < at_ns - each.since_ns < 30 * 10**9), None)
+        near_ns = FOLLOWS_NS + abs(event["by_ms"]) * 1e6  # the jump has moved the time of its own event
+        jump = next((each for each in jumps if abs(at_ns - each.since_ns) < near_ns), None)
         if jump is None:
             yield TroubleFinding(
                 "clock", nodes, f"{text} at {clock_of(at_ns)}", [str(event.get("because"))], at_ns, at_ns

@@ -95,6 +95,8 @@ def _open_handlers(cell: Cell, calls: dict[int, RunningCall], now_ns: int) -> li
     for task in cell.tasks or ():
         call = calls.get(task.wait.id)
         stack = [*(call.stack if call else ()), *suspended_calls(task.coroutine)]
+        if task.mail is NOTHING and not stack and (cell.name.startswith("@") or cell.state != "starting"):
+            continue  # the endless loop of a service
         awaits, target = _awaits(task.wait, has_begun=call is not None)
         alike = (handler_name(task.mail), target.partition(":")[0] or awaits, *stack)
         if alike in groups:

@@ -1,0 +1,105 @@
+"""`why` explains hangs, floods, crashes and pauses of real processes."""
+
+import json
+import sys
+
+import pytest
+
+from tests.live.running import Launched, eventually, tried, zactor
+
+pytestmark = [pytest.mark.live, pytest.mark.costly]
+
+APP = """\
+import ctypes, os, time
+from zactor import Actor, Ref, method
+def stuck(how):
+    (ctypes.PyDLL(None) if how == "gil" else time).sleep(100)
+class Depot(Actor):
+    mailbox_size = 200
+    size: int = 0
+    @method
+    async def take(self, how: str) -> None:
+        await self.in_thread(stuck, how) if how == "thread" else stuck(how)
+    @method
+    async def note(self) -> None:
+        await self.sleep(0.2)
+    @method
+    def resize(self, size: int) -> None:
+        self.size = size or ctypes.string_at(0)
+    @method
+    async def abort(self) -> None:
+        await self.in_thread(os.abort)
+class Box(Actor):
+    depot: Ref[Depot]
+    @method(interleave=True)
+    async def fetch(self, how: str) -> None:
+        await self.ask(self.depot, Depot.take(how=how), 1)
+    @method
+    def flood(self) -> None:
+        for _ in range(300):
+            self.tell(self.depot, Depot.note())
+"""
+
+TOPOLOGY = """\
+name: troubles
+nodes:
+  box: {kind: ./app.py:Box, links: {depot: depot}}
+  depot: {kind: ./app.py:Depot}
+"""
+
+
+@pytest.fixture
+def run(tmp_path):
+    (tmp_path / "app.py").write_text(APP)
+    with Launched(tmp_path, TOPOLOGY) as launched:
+        launched.ready()
+        yield lambda words, code=0: zactor(*words.split(), folder=tmp_path, code=code)
+        tried("kill", "depot", folder=tmp_path)
+
+
+def logged(run, name):
+    def events():
+        return [each for each in map(json.loads, run("logs --json").stdout.splitlines()) if each["event"] == name]
+
+    return eventually(events)
+
+
+@pytest.mark.parametrize("how", ["thread", "loop", *(["gil"] if sys.platform == "linux" else [])])
+def test_a_failed_ask_leads_to_the_line_that_hangs(run, how):
+    run(f"send box fetch how={how}")
+    logged(run, "handler_failed")
+    said = eventually(lambda: "app.py:4 in stuck" in (said := run("why box").stdout) and said)
+    assert said.startswith("now      depot")
+    assert "affects box" in said
+
+
+def test_a_flood_names_its_sender(run):
+    run("ask box flood")
+    assert logged(run, "mailbox_full")[0]["largest_sender"] == "box"
+    assert "most of them from box" in run("why depot").stdout
+
+
+def test_all_tools_name_the_message_of_a_crash(run, tmp_path):
+    run("ask depot resize size=0", 1)
+    (crash,) = logged(run, "process_crashed")
+    assert (crash["level"], crash["signal"], crash["stack"]) == ("error", "SIGSEGV", ["app.py:16 in resize"])
+    eventually(lambda: tried("ask", "depot", "resize", "size=7", folder=tmp_path).returncode == 0)
+    assert "SIGSEGV in resize(size=0)" in run("why depot").stdout
+    assert "process_crashed" in run(f"logs --trace {crash['message_id']}").stdout
+    replayed = run("replay depot --changes size", 1)
+    assert "crashed in resize(size=0)" in replayed.stderr
+    assert "0 -> 7" in replayed.stdout
+
+
+def test_a_crash_in_a_thread_blames_no_message(run):
+    run("ask depot abort", 1)
+    (crash,) = logged(run, "process_crashed")
+    assert crash["running"] == "a thread"
+    assert "message_id" not in crash
+
+
+def test_a_pause_blames_no_handler(run):
+    run("fault pause depot --for 2500ms")
+    stalls = eventually(lambda: [each for each in logged(run, "process_stood_still") if each["process"] == "depot"])
+    assert stalls[-1]["own_handler"] is False
+    assert "the process of depot stood still" in run("why").stdout
