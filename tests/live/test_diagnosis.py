@@ -34,6 +34,9 @@ class Box(Actor):
     @method(interleave=True)
     async def fetch(self, how: str) -> None:
         await self.ask(self.depot, Depot.take(how=how), 1)
+    @method(concurrency=1)
+    async def circle(self) -> None:
+        await self.ask(Ref("twin" if self.name == "box" else "box"), Box.circle(), 60)
     @method
     def flood(self) -> None:
         for _ in range(300):
@@ -44,6 +47,7 @@ TOPOLOGY = """\
 name: troubles
 nodes:
   box: {kind: ./app.py:Box, links: {depot: depot}}
+  twin: {kind: ./app.py:Box, links: {depot: depot}}
   depot: {kind: ./app.py:Depot}
 """
 
@@ -71,6 +75,12 @@ def test_a_failed_ask_leads_to_the_line_that_hangs(run, how):
     said = eventually(lambda: "app.py:4 in stuck" in (said := run("why box").stdout) and said)
     assert said.startswith("now      depot")
     assert "affects box" in said
+
+
+def test_a_circle_of_full_handlers_is_a_deadlock(run):
+    run("send box circle")
+    eventually(lambda: "deadlock: box -> twin -> box" in run("why twin").stdout)
+    run("kill box")
 
 
 def test_a_flood_names_its_sender(run):

@@ -141,7 +141,7 @@ def _deadlocks(facts: TopologyFacts) -> Iterator[TroubleFinding]:
     """Yield each circle of actors that wait only for each other, while a message of the circle cannot begin."""
     waits = {}
     for actor, work in facts.work.items():
-        handlers = [each for each in work.handlers if each.is_holding] or work.handlers
+        handlers = [each for each in work.handlers if each.is_holding or each.has_queue] or work.handlers
         if len({each.target for each in handlers}) == 1 and is_overdue(handlers[0]):
             waits[actor] = handlers[0]
     for first, handler in waits.items():

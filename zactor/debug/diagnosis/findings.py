@@ -93,7 +93,9 @@ def sender_lines(work: ActorWork) -> list[str]:
 
 def is_overdue(handler: OpenHandlers) -> bool:
     """Return whether a handler holds somebody up. A loop in the background or a shipped long poll does not."""
-    is_in_the_way = handler.is_holding or handler.is_left or (handler.is_asked and bool(handler.stack))
+    is_in_the_way = (
+        handler.is_holding or handler.has_queue or handler.is_left or (handler.is_asked and bool(handler.stack))
+    )
     return is_in_the_way and handler.age_ns >= LONG_NS
 
 
@@ -183,6 +185,10 @@ def _hangs(facts: TopologyFacts) -> Iterator[TroubleFinding]:
             evidence = stack_lines(handler.stack)
             if handler.is_holding:
                 evidence.append(f"{actor} takes no other message meanwhile: {work.waiting} waiting")
+            elif handler.has_queue:
+                evidence.append(f"all places of its `concurrency` are taken: {work.waiting} waiting")
+            if (handler.is_holding or handler.has_queue) and work.waiting >= LONG_MAILBOX:
+                evidence += sender_lines(work)
             if handler.target in facts.work and (laters := facts.work[handler.target].laters):
                 evidence.append(f"{handler.target} has put off {laters} of its answers with self.later()")
             sort: FindingSort = "wait" if handler.target or handler.awaits in ("a result", "a free thread") else "hang"
@@ -199,7 +205,7 @@ def _floods(facts: TopologyFacts) -> Iterator[TroubleFinding]:
     full = {each["node"]: each for each in facts.recent("mailbox_full")}
     for actor in {**facts.work, **full}:
         work = facts.work.get(actor, ActorWork())
-        if any(each.is_holding and is_overdue(each) for each in work.handlers):
+        if any((each.is_holding or each.has_queue) and is_overdue(each) for each in work.handlers):
             continue  # its senders are not to blame
         past = []
         if event := full.get(actor):

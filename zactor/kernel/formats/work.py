@@ -15,6 +15,7 @@ class OpenHandlers(msgspec.Struct):
     is_holding: bool = False  # the actor takes no other message meanwhile
     is_asked: bool = False
     is_left: bool = False  # the handler has ended, and only its thread goes on
+    has_queue: bool = False  # further messages wait for a place of this handler
     count: int = 1
 
 

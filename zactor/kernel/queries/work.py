@@ -92,6 +92,7 @@ class FullMailboxes:
 
 def _open_handlers(cell: Cell, calls: dict[int, RunningCall], now_ns: int) -> list[OpenHandlers]:
     groups: dict[tuple[str, ...], OpenHandlers] = {}
+    queued = set() if cell.dispatcher is None else set(map(handler_name, cell.dispatcher.heads()))
     for task in cell.tasks or ():
         call = calls.get(task.wait.id)
         stack = [*(call.stack if call else ()), *suspended_calls(task.coroutine)]
@@ -106,6 +107,7 @@ def _open_handlers(cell: Cell, calls: dict[int, RunningCall], now_ns: int) -> li
         age_ns = now_ns - task.since_ns if task.since_ns else 0
         is_asked = task.mail.ask is not None and not getattr(task.mail.message, "_is_stream", False)
         groups[alike] = OpenHandlers(_text(task), number, age_ns, awaits, target, stack, task.busy, is_asked)
+        groups[alike].has_queue = handler_name(task.mail) in queued
     return sorted(groups.values(), key=lambda each: not each.is_holding)[:ROWS_MAX]
 
 
