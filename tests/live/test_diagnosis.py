@@ -35,8 +35,8 @@ class Box(Actor):
     async def fetch(self, how: str) -> None:
         await self.ask(self.depot, Depot.take(how=how), 1)
     @method(concurrency=1)
-    async def circle(self) -> None:
-        await self.ask(Ref("twin" if self.name == "box" else "box"), Box.circle(), 60)
+    async def circle(self, to: str) -> None:
+        await self.ask(Ref(to), Box.circle(to="box"), 60)
     @method
     def flood(self) -> None:
         for _ in range(300):
@@ -78,7 +78,7 @@ def test_a_failed_ask_leads_to_the_line_that_hangs(run, how):
 
 
 def test_a_circle_of_full_handlers_is_a_deadlock(run):
-    run("send box circle")
+    run("send box circle to=twin")
     eventually(lambda: "deadlock: box -> twin -> box" in run("why twin").stdout)
     run("kill box")
 

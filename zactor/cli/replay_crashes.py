@@ -21,7 +21,7 @@ def crashes_in(run: Path, node: str) -> list[Event]:
     """Return the events of the crashes in a turn of an actor, or of any instance of a node."""
     with RunLog(run) as log:
         events = log.read(is_last=True, may_fit=lambda line: b"process_crashed" in line)
-        crashes = [each for each in events if own_name(each) == "process_crashed"]
+        crashes = [each for each in events if own_name(each) == "process_crashed" and "incarnation" in each]
     in_turns = (each for each in crashes if each.get("running") not in ("no handler", "a thread"))
     return [each for each in in_turns if f"{each['node']}/".startswith(f"{node}/")]
 

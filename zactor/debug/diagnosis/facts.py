@@ -26,6 +26,14 @@ SORTS = {
     **{name: name for name in ("process_crashed", "process_stood_still", "mailbox_full")},
 }
 
+FIELDS = {
+    "process_crashed": {"because", "incarnation", "running"},
+    "process_blocked": {"blocked_ms", "stack"},
+    "process_stood_still": {"still_ms", "because"},
+    "mailbox_full": {"largest_sender", "message", "count", "waiting"},
+}
+"""An event without these fields is a user's, which an older version did not mark."""
+
 SHIPPED_EVENTS = ("became_leader", "machine_clock_jumped", "clock_stepped")
 """Shipped kinds log these as users do. So their readers rely on no field."""
 
@@ -54,6 +62,8 @@ class TopologyFacts(msgspec.Struct):
         """Take what matters from a run's log."""
         for event in events:
             name = own_name(event)
+            if name in FIELDS and not FIELDS[name] <= event.keys():
+                continue
             process = str(event.get("node" if name in ENDINGS else "process"))
             sort = SORTS.get(name) or (event["event"] if event.get("event") in SHIPPED_EVENTS else "")
             if name == "process_blocked":
