@@ -52,7 +52,7 @@ def one_file(place: Place, what: object) -> str:
 
 
 def card(page: Page, node: str) -> Locator:
-    return page.locator(f".card[data-key='{node}']")
+    return page.locator(f"#map [data-key='{node}']")
 
 
 def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, place: Place, tmp_path: Path) -> None:
@@ -61,7 +61,7 @@ def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, plac
     with opened(browser, lines_until(server, bool)[0]) as page:
         expect(page.locator("#mode")).to_have_text("live")
         place.shell("zactor send bank Transfer source=0 target=1 cents=2500")
-        expect(card(page, "account/1")).to_contain_text("IndexError")
+        expect(card(page, "account/1")).to_have_accessible_name(re.compile("IndexError"))
         page.click("#refresh")
         expect(page.locator("#sheet")).to_contain_text("handler_failed")
         expect(page.locator("#counts")).to_contain_text("3 messages")
@@ -90,8 +90,8 @@ def test_the_mistake_of_the_bank_is_found_by_clicks_alone(browser: Browser, plac
         page.keyboard.press("Escape")
         page.click("#all")
         page.click("#refresh")
-        expect(page.get_by_role("img", name="bank and account/0: cut")).to_be_attached()
-        expect(card(page, "account/1")).to_contain_text("slowed by 20ms")
+        expect(page.get_by_role("img", name="bank and account: cut")).to_be_attached()
+        expect(page.get_by_role("group", name="Replicas of account")).to_contain_text("1: slowed by 20ms")
         picture(page, tmp_path, "bank-5-faults")
         place.shell("zactor down")
         expect(page.locator("#refresh")).to_be_hidden()
@@ -156,7 +156,8 @@ def test_a_failing_seed_shows_two_leaders(browser: Browser, place: Place, tmp_pa
 
     bundle = f".zactor/raft-trial/sim/seed-{seed}.json"
     with opened(browser, one_file(place, bundle), color_scheme="dark") as page:
-        expect(page.locator(".card", has_text=f"leader, term {term}").locator("b")).to_have_text(sorted(leaders))
+        marks = page.locator(f".replica.leads[title*='leader, term {term}']")
+        expect(marks).to_have_text([name.rpartition("/")[2] for name in sorted(leaders)])
         picture(page, tmp_path, "raft-1-the-whole-seed")
         page.click("#verdict")
         expect(page.locator(".row", has_text="became_leader")).to_have_count(2)

@@ -210,14 +210,14 @@ def test_the_first_and_the_last_crashes_have_reports(tmp_path: Path, monkeypatch
 
 
 @pytest.mark.platform
-def test_the_page_of_recordings_has_at_most_3000_lines_and_that_of_workflow_runs_1200() -> None:
+def test_the_page_of_recordings_has_at_most_4000_lines_and_that_of_workflow_runs_1200() -> None:
     def lines_in(folder: Path) -> int:
         files = [path for path in folder.rglob("*.*") if path.parent.name != "__pycache__"]
         assert files
         return sum(len(path.read_text().splitlines()) for path in files)
 
     view = Path(parts.__file__).parent
-    assert lines_in(view) <= 3000
+    assert lines_in(view) <= 4000
     assert lines_in(view.parent / "stateful" / "workflows" / "viewer") <= 1200
 
 

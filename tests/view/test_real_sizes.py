@@ -95,15 +95,17 @@ def crowd():
         yield place
 
 
-def start(place, node):
-    (place.folder / "t.yaml").write_text(f"name: t\nnodes:\n  a: {node}\nprocesses:\n  all: {{nodes: [a]}}\n")
+def start(place, **nodes):
+    listed = "".join(f"  {name}: {node}\n" for name, node in nodes.items())
+    processes = f"processes:\n  all: {{nodes: {list(nodes)}}}\n"
+    (place.folder / "t.yaml").write_text(f"name: t\nnodes:\n{listed}{processes}")
     started = place.shell("zactor up -d t.yaml")
     assert started.code == 0, started.err
 
 
 @pytest.mark.live
 def test_a_run_shows_its_last_500_items_and_20_attempts(crowd):
-    start(crowd, "{kind: ./crowd.py:Talker, shards: 1}")
+    start(crowd, a="{kind: ./crowd.py:Talker, shards: 1}")
     assert crowd.shell("zactor ask a:1 Begin --timeout 60s").code == 0
     address = lines_until(crowd.start("exec zactor view"), bool)[0]
 
@@ -117,10 +119,9 @@ def test_a_run_shows_its_last_500_items_and_20_attempts(crowd):
 
 @pytest.mark.live
 def test_the_map_draws_200_of_210_links(crowd):
-    start(crowd, "{kind: ./crowd.py:Guest, replicas: 21, links: {others: a}}")
-    assert (
-        crowd.shell("zactor ask a/0 Begin --timeout 60s && zactor down && zactor view t.yaml --html a.html").code == 0
-    )
+    names = [f"a{number}" for number in range(21)]
+    start(crowd, **dict.fromkeys(names, f"{{kind: ./crowd.py:Guest, links: {{others: {names}}}}}"))
+    assert crowd.shell("zactor ask a0 Begin --timeout 60s && zactor down && zactor view t.yaml --html a.html").code == 0
 
     with chromium() as browser, opened(browser, (crowd.folder / "a.html").as_uri()) as page:
         expect(page.locator("#links [role=img]")).to_have_count(200)

@@ -76,7 +76,7 @@ class Spans:
         self._nodes = nodes
         self._starts = starts
         self._found: list[Span] = []
-        self._open: dict[tuple[str, str], Span] = {}  # by node and key: "role", "drain", "down", or a fault's text
+        self._open: dict[tuple[str, str], Span] = {}  # by node and key: a word like "role", or a fault's text
 
     def read(self, lines: Iterable[LogMark], note: TrialNote) -> list[Span]:
         """Return all spans, in the order in which they began."""
@@ -113,16 +113,36 @@ class Spans:
         elif event == "supervised" and fields.get("directive") == "stop":
             process = next((name for name, nodes in self._nodes.items() if line.node in nodes), "")
             self._down(line, process, [line.node], "stopped")
+        elif event in ("process_blocked", "process_stood_still"):
+            self._stall(line)
         elif event in ENDINGS:
             self._down(line, line.node, self._of([line.node]), event.removeprefix("process_"))
 
+    def _stall(self, line: LogMark) -> None:
+        """Add the time in which a process stood still. Both of its events say how long ago that time began."""
+        process = next((name for name, nodes in self._nodes.items() if line.node in nodes), line.node)
+        length_ms = line.fields.get("blocked_ms", line.fields.get("still_ms"))
+        since_ns = line.at_ns - (length_ms * 10**6 if type(length_ms) is int else 0)
+        for node in self._of([process]):
+            if line.event == "process_blocked":
+                self._begin("blocked", Span(node, "slow", "blocked", since_ns, self._next_start(process, line.at_ns)))
+            elif (node, "blocked") in self._open:
+                self._end(node, "blocked", line.at_ns)
+            else:
+                self._found.append(Span(node, "slow", "stalled", since_ns, line.at_ns))
+
+    def _next_start(self, process: str, after_ns: int) -> int | None:
+        starts = self._starts.get(process, [])
+        return next(iter(starts[bisect.bisect(starts, after_ns) :]), None)
+
     def _down(self, line: LogMark, process: str, nodes: list[str], state: str) -> None:
         starts = self._starts.get(process, [])
-        back_ns = next(iter(starts[bisect.bisect(starts, line.at_ns) :]), None)
+        back_ns = self._next_start(process, line.at_ns)
         if state == "restarting" and not starts:  # the process is not recorded, so only the planned delay is known
             delay_ns = line.fields.get("delay_ns")
             back_ns = line.at_ns + (delay_ns if type(delay_ns) is int else 0)
         for node in nodes:
+            self._end(node, "blocked", line.at_ns)
             self._begin("down", Span(node, "down", state, line.at_ns, back_ns))
 
     def _fault(self, line: LogMark, text: str) -> None:

@@ -19,7 +19,10 @@ FILES = Path(__file__).with_name("page")
 def document(parts: Parts | None = None, *, has_runs: bool = False) -> Iterator[bytes]:
     """Yield the page's HTML. With `parts`, the data is embedded and the page may make no request at all."""
     page = page_with_head(
-        FILES / "index.html", "main.js", [FILES / "style.css"], "'self'" if parts is None else "'none'"
+        FILES / "index.html",
+        "main.js",
+        [FILES / "style.css", FILES / "map.css"],
+        "'self'" if parts is None else "'none'",
     )
     if has_runs:
         page = page.replace('aria-label="Pages" hidden', 'aria-label="Pages"')

@@ -126,7 +126,9 @@ class Parts:
             "spans": [self._of_span(span, lanes) for span in run.spans if span.node in lanes],
             "lines": [self._of_line(line, lanes) for line in self._lines if id(line) in kept],
             "handlers": [
-                (node, wire, places[each]) for node, known in handlers.items() for wire, each in known.items()
+                (node, wire, places[each], messages.contents.has_users_handler(node, wire))
+                for node, known in handlers.items()
+                for wire, each in known.items()
             ],
             "sources": [_source(each, run) for each in sources],
         }

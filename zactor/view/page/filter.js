@@ -99,15 +99,17 @@ class Shown {
   }
 }
 
-/** Returns the first of each sort of error of each node, with their number; then the same of warnings. */
+/** Returns the first of each sort of error of each node, crashes first; then of each sort of warning of all nodes. */
 function problems(lines) {
-  const found = new Map();
-  for (const line of lines.filter(each => rank(each.level))) {
-    const key = [line.node, line.event, line.fields.error ?? line.fields.reason].join();
-    if (!found.has(key)) found.set(key, { ...line, times: 0 });
-    found.get(key).times++;
-  }
-  return [...found.values()].sort((one, other) => rank(other.level) - rank(one.level));
+  const sortOf = ({ level, node, event, fields }) => {
+    const source = event === "printed" ? fields.text : node;
+    return JSON.stringify([event, level === "error" && source, fields.error ?? fields.reason ?? fields.fault]);
+  };
+  const weight = line => rank(line.level) + (line.event === "process_crashed" ? 0.5 : 0),
+    troubles = lines.filter(line => rank(line.level));
+  return [...Map.groupBy(troubles, sortOf).values()]
+    .map(same => ({ ...same[0], times: same.length, otherNodes: new Set(same.map(line => line.node)).size - 1 }))
+    .sort((one, other) => weight(other) - weight(one));
 }
 
 export const linesBefore = (at, lines) => bisect(lines.length, index => lines[index].at, at);

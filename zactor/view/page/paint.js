@@ -1,6 +1,7 @@
 // Paints the timeline. A frame's work depends on the size of the canvas, and not on the number of messages.
 
 import { linesBefore } from "./filter.js";
+import { divided } from "./periodic.js";
 import { FAILED, LOST, TIMER } from "./run.js";
 import { brief, clamp, counted, number, safe } from "./text.js";
 import { moment, page, span, view, wholeSpan } from "./view.js";
@@ -10,6 +11,7 @@ const CELL_MIN = 42; // pixels that a count needs
 const SINGLES_MAX = 10; // messages that can be told apart in the width of a cell
 const LOOK_BACK = 300; // messages from before the view whose lines may reach into it
 const LABELS_MAX = 60;
+const UNLABELLED = 9; // the priority of an arrow that gets no label
 const FONT = "11px system-ui, sans-serif";
 const TONES = { lead: "good", role: "soft", down: "soft", cut: "bad", slow: "warn", fault: "warn" };
 const BANDS = { lead: 0.13, down: 0.2, cut: 0.1, slow: 0.06 };
@@ -30,6 +32,13 @@ export function readColours() {
 }
 
 export const colourOf = row => colours.types[page.run.hues[page.run.kind[row]] % colours.types.length];
+
+/** What the user has searched for is never faded. */
+export const fadeable = () => (view.q || view.type ? null : divided(page.run, page.shown));
+const fading = () => (view.fade === "off" ? null : fadeable());
+export const unfaded = () => fading()?.other ?? page.shown;
+
+const within = (rows, from, to) => rows.subarray(page.shown.before(from, rows), page.shown.before(to, rows));
 
 class Canvas {
   constructor(canvas, width, height, [from, to]) {
@@ -73,6 +82,7 @@ export class Picture extends Canvas {
     const ticks = this.#ticks();
     for (const [x] of ticks) this.ink(colours.edge, 0.6).fillRect(x, 0, 1, height);
     for (const each of lanes) this.#spans(each);
+    if (fading()) this.#faded(lanes, fading().periodic);
     const taken = this.#messages(lanes);
     for (const each of lanes) this.#marks(each);
     this.#writeLabels(taken);
@@ -129,23 +139,45 @@ export class Picture extends Canvas {
     }
   }
 
+  /** Paints periodic messages as faint arrows, or as ticks on their lanes, where a gap shows that they stopped. */
+  #faded(lanes, { rows, inLane }) {
+    const inView = within(rows, this.from, this.to);
+    if (inView.length < this.width / 12) {
+      for (const bundle of this.#bundles(inView)) this.#arrow(bundle, 0.2, 1, UNLABELLED);
+      return;
+    }
+    const pen = this.ink(colours.soft, 0.25);
+    for (const lane of lanes) {
+      const own = within(inLane[lane], this.from, this.to),
+        y = Math.round(this.y(lane));
+      for (let index = 0; index < own.length;) {
+        const at = page.run.sent[own[index]];
+        pen.fillRect(Math.round(this.x(at)), y - 2, 1, 5);
+        index = Math.max(index + 1, page.shown.before(at + 4 / this.scale, own));
+      }
+      const text = `${counted(own.length, "periodic message")} to ${page.run.nodes[lane].name}`;
+      if (own.length) this.hits.push({ box: [0, y - 3, this.width, y + 3], text, count: own.length, rank: 7.5 });
+    }
+  }
+
   /** Paints messages one by one, or as cells with counts where they are too dense. Returns the boxes of the counts. */
   #messages(lanes) {
     const { shown, run } = page,
+      all = unfaded().rows,
       size = 2 ** (Math.ceil(2 * Math.log2(CELL_MIN / this.scale)) / 2);
-    const isSparse = shown.between(this.from, this.to).length < this.width / 6,
+    const isSparse = within(all, this.from, this.to).length < this.width / 6,
       singles = [],
       cells = [];
     for (let index = Math.floor(this.from / size); index * size < this.to; index++) {
       const from = Math.max(this.from, index * size),
         to = Math.min(this.to, (index + 1) * size);
-      const rows = shown.between(from, to);
+      const rows = within(all, from, to);
       if (isSparse || rows.length <= SINGLES_MAX) singles.push(...rows);
       else cells.push(...this.#cells(lanes, rows, from, to));
     }
-    const start = shown.before(this.from),
+    const start = shown.before(this.from, all),
       reaches = row => run.sent[row] + (run.settled[row] || run.handled[row]) > this.from;
-    const earlier = cells.length ? [] : shown.rows.subarray(Math.max(0, start - LOOK_BACK), start).filter(reaches);
+    const earlier = cells.length ? [] : all.subarray(Math.max(0, start - LOOK_BACK), start).filter(reaches);
     for (const rows of this.#bundles(earlier)) this.#arrow(rows, 0.25, 1, 6, false);
     for (const rows of this.#bundles(singles)) this.#arrow(rows, page.row < 0 ? 0.9 : 0.4, 1, 4);
     const most = Math.max(SINGLES_MAX, ...cells.map(cell => cell.count));
@@ -160,7 +192,7 @@ export class Picture extends Canvas {
   }
 
   #cells(lanes, rows, from, to) {
-    const { shown, run } = page,
+    const { run } = page,
       left = this.x(from),
       right = this.x(to),
       half = this.lane > 50 ? 11 : 7;
@@ -171,8 +203,7 @@ export class Picture extends Canvas {
       this.ink(colourOf(row), 0.25).fillRect(Math.round(x), y1, 1, y2 - y1);
     }
     return lanes.flatMap(lane => {
-      const all = shown.inLane[lane],
-        own = all.subarray(shown.before(from, all), shown.before(to, all));
+      const own = within(unfaded().inLane[lane], from, to);
       const box = [left + 1, this.y(lane) - half, right - 1, this.y(lane) + half];
       const text = `${counted(own.length, "message")} to ${run.nodes[lane].name}`;
       return own.length ? [{ box, text, rows: own, count: own.length, rank: 3 }] : [];
@@ -255,7 +286,7 @@ export class Picture extends Canvas {
         rank: -1,
       });
     const y = y2 + (y1 > y2 ? 1 : -1) * Math.min(14, this.lane / 3);
-    if (priority) this.#label(name, x2 + 7, y, colour, priority - (rows.length > 1) / 2);
+    if (priority && priority < UNLABELLED) this.#label(name, x2 + 7, y, colour, priority - (rows.length > 1) / 2);
   }
 
   #answer(x1, y1, x2, y2, alpha) {
@@ -314,7 +345,7 @@ export function paintOverview(element, width, height) {
     (_, index) => canvas.from + (4 * index) / canvas.scale,
   );
   const counts = before => edges.map(before).map((count, index, all) => (all[index + 1] ?? count) - count);
-  const bars = counts(at => shown.before(at)),
+  const bars = counts(at => shown.before(at, unfaded().rows)),
     most = Math.max(...bars),
     pen = canvas.ink(colours.accent, 0.5);
   bars.forEach(

@@ -2,6 +2,7 @@
 
 import { rank, toneOf } from "./filter.js";
 import { colourOf } from "./paint.js";
+import { errorIn } from "./states.js";
 import { fill, h, own } from "./text.js";
 import { chooseLine, chooseMessage, page } from "./view.js";
 
@@ -42,13 +43,17 @@ export function lineRow(line) {
     else chooseLine(line);
   };
   const tone = rank(line.level) ? line.level : "",
-    text = line.fields.error ?? (line.event === "printed" && line.fields.text);
+    text = line.fields.error ?? (["printed", "process_crashed"].includes(line.event) && errorIn(line));
   const content = h("code.one", {}, text ? own(text.slice(0, 200)) : preview(line.fields));
   const about = { "data-key": line.key, "aria-description": line.level, onclick };
   return item(
     tone,
     about,
-    [h("b", {}, own(line.event)), " ", own(line.node), line.times > 1 && ` ×${line.times}`],
+    [
+      h("b", {}, own(line.event)),
+      line.times > 1 && h("span.chip", {}, `×${line.times}`),
+      [" ", own(line.node), line.otherNodes && ` and ${line.otherNodes} more`],
+    ],
     line.at,
     content,
   );

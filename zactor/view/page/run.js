@@ -77,6 +77,8 @@ class Run {
       const key = `${line.node}@${line.at}`;
       seen.set(key, (seen.get(key) ?? 0) + 1);
       line.key = `${key}.${seen.get(key)}`;
+      // Python's own words for a crash, which are all that an older run has.
+      if (line.event === "printed" && line.fields.text?.startsWith("Fatal Python error")) line.level = "error";
       if (line.level === "error" || line.event === "process_restarting") this.nodes[line.lane]?.errors.push(line);
     }
   }

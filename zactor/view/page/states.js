@@ -22,7 +22,7 @@ export function traffic() {
   return known;
 }
 
-function rates({ count, sent, lanes, sender, target, nodes }, from, to) {
+export function rates({ count, sent, lanes, sender, target, nodes }, from, to) {
   const found = new Map(),
     [start, end] = [from, to].map(at => bisect(count, row => sent[row], at));
   for (let row = start; row < end;) {
@@ -45,6 +45,15 @@ function waiting({ count, sent, came, handled, lanes, target, flags, nodes }, at
   return found;
 }
 
+/** Returns what went wrong, by a line of the log. */
+export function errorIn({ event, fields }) {
+  if (event === "process_crashed") {
+    const place = fields.message ?? fields.running;
+    return `${fields.signal ?? fields.because ?? event}${place ? ` in ${place}` : ""}`;
+  }
+  return fields.error ?? fields.because ?? fields.text ?? event;
+}
+
 /** Returns the state of each node. While a live run is followed, that is what `ps` and `top` say. */
 export function states() {
   const { nodes } = page.run,
@@ -60,7 +69,7 @@ export function states() {
       spans.push({ sort: now.mailbox === null ? "down" : "slow", text: now.state, others: [] });
     for (const text of Object.keys(now?.warnings ?? {})) spans.push({ sort: "fault", text, others: [] });
     spans.sort((one, other) => URGENCY.indexOf(one.sort) - URGENCY.indexOf(other.sort));
-    const error = now?.last_error || (line && (line.fields.error ?? line.fields.because ?? line.event)) || "";
+    const error = now?.last_error || (line ? errorIn(line) : "");
     return {
       node,
       spans,

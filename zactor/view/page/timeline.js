@@ -1,6 +1,6 @@
 // The timeline follows mouse, fingers and keys.
 
-import { AXIS, Picture, paintOverview } from "./paint.js";
+import { AXIS, Picture, fadeable, paintOverview, unfaded } from "./paint.js";
 import { $, clamp, counted, duration, fill, h, own, speak } from "./text.js";
 import {
   NO_CHOICE,
@@ -27,6 +27,8 @@ let isDue = false,
 export function showTimeline() {
   const { run, row } = page,
     { nodes } = run;
+  $("fading").hidden = !fadeable();
+  $("fade").checked = view.fade !== "off";
   $("lanes").style.setProperty("--count", nodes.length);
   Object.assign(size, { width: canvas.clientWidth, height: canvas.clientHeight, whole: $("overview").clientWidth });
   size.lane = clamp(Math.floor((size.height - AXIS) / nodes.length), 28, 120);
@@ -111,12 +113,14 @@ function drag(event) {
 function step(by) {
   const { shown, row, run } = page,
     [from, to] = span(),
-    index = shown.rows.indexOf(row);
-  const next = shown.rows[index >= 0 ? index + by : by > 0 ? shown.before(from) : shown.before(to) - 1];
+    { rows } = row < 0 || unfaded().rows.includes(row) ? unfaded() : shown,
+    index = rows.indexOf(row);
+  const next = rows[index >= 0 ? index + by : by > 0 ? shown.before(from, rows) : shown.before(to, rows) - 1];
   chooseMessage(next, run.sent[next] >= from && run.sent[next] <= to);
 }
 
 const showAll = () => change({ from: "", to: "", at: page.row < 0 ? "" : view.at });
+const switchFading = () => change({ fade: view.fade === "off" ? "" : "off" }, false);
 
 const MOVES = {
   ArrowLeft: () => pan(-size.width / 5),
@@ -130,6 +134,7 @@ const CHOICES = {
   ArrowDown: () => step(1),
   ArrowUp: () => step(-1),
   Enter: () => $("sheet").focus(),
+  p: switchFading,
   c: () => chooseMessage(page.run.cause[page.row]),
   e: () => page.row >= 0 && chooseMessage(page.run.effectsOf(page.row)[0]),
 };
@@ -177,5 +182,6 @@ export function attendTimeline() {
     repaint();
   };
   [$("in").onclick, $("out").onclick, $("all").onclick] = [MOVES["+"], MOVES["-"], showAll];
+  $("fade").onchange = switchFading;
   new ResizeObserver(showTimeline).observe($("stage"));
 }

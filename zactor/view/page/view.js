@@ -2,7 +2,7 @@
 
 import { $, clamp, speak } from "./text.js";
 
-const NOTHING = { from: "", to: "", at: "", m: "", of: "", line: "", card: "", tab: "", map: "", theme: "" };
+const NOTHING = { from: "", to: "", at: "", m: "", of: "", line: "", card: "", tab: "", map: "", fade: "", theme: "" };
 export const NO_FILTER = { q: "", node: "", type: "", level: "", entity: "" };
 export const NO_CHOICE = { m: "", of: "", line: "", card: "", at: "" };
 const SPAN_MIN = 1000,

@@ -1,0 +1,43 @@
+// Tells the periodic traffic of zactor's own systems, such as heartbeats, from the messages that a user looks for.
+
+import { FAILED, LOST, REFUSED, TIMER } from "./run.js";
+
+const REPEATS_MIN = 3;
+const ELECTION = /Vote|TimeoutNow|Prepare|Promise/; // messages of Raft and Paxos, which repeat while no leader is found
+
+/** Returns 1 for each row that zactor's own code sends repeatedly by itself, and that meets no trouble. */
+function periodicRows({ count, names, shortNames, handlers, nodes, lanes, kind, sender, cause, flags }) {
+  const ofUsers = handlers.filter(([, , , isUsers]) => isUsers),
+    usersNodes = new Set(ofUsers.map(([node]) => node)),
+    wires = new Set(handlers.map(([, wire]) => wire));
+  for (const [, wire] of ofUsers) wires.delete(wire);
+  const isOwnType = names.map(name => wires.has(name.split("#")[0])),
+    isElection = shortNames.map(name => ELECTION.test(name)),
+    isOwnNode = nodes.map(node => node.is_recorded && !usersNodes.has(node.name) && !node.kind.startsWith("gateway.")),
+    found = new Uint8Array(count),
+    repeats = new Uint32Array(names.length);
+  for (let row = 0; row < count; row++) {
+    if (!isOwnType[kind[row]]) continue;
+    found[row] = flags[row] & TIMER ? 1 : cause[row] >= 0 ? found[cause[row]] : isOwnNode[lanes[sender[row]]];
+    repeats[kind[row]] += found[row];
+  }
+  for (let row = 0; row < count; row++) {
+    if (repeats[kind[row]] < REPEATS_MIN || isElection[kind[row]] || flags[row] & (FAILED | LOST | REFUSED)) found[row] = 0;
+  }
+  return found;
+}
+
+const known = new WeakMap();
+
+/** Divides the shown rows into `periodic` and `other`, each with `rows` and `inLane`. Null if none is periodic. */
+export function divided(run, shown) {
+  if (!known.has(shown)) {
+    const marks = periodicRows(run);
+    const part = mark => {
+      const only = rows => rows.filter(row => marks[row] === mark);
+      return { rows: only(shown.rows), inLane: shown.inLane.map(only) };
+    };
+    known.set(shown, marks.includes(1) ? { periodic: part(1), other: part(0) } : null);
+  }
+  return known.get(shown);
+}
