@@ -95,6 +95,7 @@ def test_the_cards_of_the_tour_are_all_in_view_and_no_edge_crosses_one(browser, 
             assert node(page, "newspaper").bounding_box()["width"] > 90  # its text can be read
         shown = page.locator("#map [data-key]").evaluate_all("all => all.map(each => each.dataset.key)")
         assert set(shown) >= set(tour.nodes)
+        expect(node(page, "@client-3")).to_have_text("3")
         assert len(tour.nodes) >= 24
         assert page.locator("#links [role=img]").count() >= 17
         expect(page.get_by_role("group", name="Replicas of kv").locator(".leads")).to_have_count(1)

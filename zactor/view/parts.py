@@ -120,6 +120,7 @@ class Parts:
             "chunk": CHUNK,
             "gaps": self.gaps,
             "nodes": nodes,
+            "shipped": [messages.contents.is_inner(node.name, node.name, "") for node in nodes],
             "names": messages.names,
             "lanes": [lanes.get(home, -1) for home in homes],
             "endings": {row - self.rows.start: text for row, text in run.endings.items() if row in self.rows},

@@ -126,13 +126,13 @@ function drawEdges(all, steps) {
     const { line, heads, middle } = layout.routes.get(edge),
       text = fault || `${brief(rate)}/s`,
       isAside = !isVisited && (chosen ? !edge.ends.includes(chosen) : steps.length > 0),
-      isWanted = !isAside && (fault || (rate && (chosen || layout.gap >= LABEL_WIDTH))),
+      isWanted = !isAside && (fault || (rate && (chosen || layout.gap >= 1.5 * LABEL_WIDTH))),
       isFree = !taken.some(({ x, y }) => Math.abs(x - middle.x) < LABEL_WIDTH && Math.abs(y - middle.y) < 14);
     if (isWanted && isFree && labels.length < LABELS_MAX) {
       taken.push(middle);
       labels.push(h(`g.${fault}`, { "aria-hidden": true }, h("text", middle, text)));
     }
-    const isIdle = !rate || edge.ends.some(card => card.isOutside);
+    const isIdle = !chosen && (!rate || edge.ends.some(card => card.isOutside));
     return h(
       `g.${fault}.${isVisited ? "visited" : isAside ? "aside" : isIdle && !fault ? "idle" : ""}`,
       { role: "img", "aria-label": `${edge.ends.map(card => card.name).join(" and ")}: ${text}` },

@@ -5,20 +5,22 @@ import { FAILED, LOST, REFUSED, TIMER } from "./run.js";
 const REPEATS_MIN = 3;
 const ELECTION = /Vote|TimeoutNow|Prepare|Promise/; // messages of Raft and Paxos, which repeat while no leader is found
 
+/** A gateway and a simulation's client may be zactor's own code, but they send requests. */
+const speaksForUsers = node => node.kind.startsWith("gateway.") || node.name.startsWith("@");
+
 /** Returns 1 for each row that zactor's own code sends repeatedly by itself, and that meets no trouble. */
-function periodicRows({ count, names, shortNames, handlers, nodes, lanes, kind, sender, cause, flags }) {
-  const ofUsers = handlers.filter(([, , , isUsers]) => isUsers),
-    usersNodes = new Set(ofUsers.map(([node]) => node)),
-    wires = new Set(handlers.map(([, wire]) => wire));
-  for (const [, wire] of ofUsers) wires.delete(wire);
+function periodicRows({ count, names, shortNames, handlers, nodes, shipped, lanes, kind, sender, cause, flags }) {
+  const wires = new Set(handlers.map(([, wire]) => wire));
+  for (const [, wire, , isUsers] of handlers) if (isUsers) wires.delete(wire);
   const isOwnType = names.map(name => wires.has(name.split("#")[0])),
     isElection = shortNames.map(name => ELECTION.test(name)),
-    isOwnNode = nodes.map(node => node.is_recorded && !usersNodes.has(node.name) && !node.kind.startsWith("gateway.")),
+    isOwnNode = nodes.map((node, lane) => shipped[lane] && !speaksForUsers(node)),
     found = new Uint8Array(count),
     repeats = new Uint32Array(names.length);
   for (let row = 0; row < count; row++) {
     if (!isOwnType[kind[row]]) continue;
-    found[row] = flags[row] & TIMER ? 1 : cause[row] >= 0 ? found[cause[row]] : isOwnNode[lanes[sender[row]]];
+    if (flags[row] & TIMER) found[row] = 1;
+    else if (isOwnNode[lanes[sender[row]]]) found[row] = cause[row] >= 0 ? found[cause[row]] : 1;
     repeats[kind[row]] += found[row];
   }
   for (let row = 0; row < count; row++) {
