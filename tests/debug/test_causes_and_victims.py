@@ -1,5 +1,7 @@
 """`why` puts a cause before its victims, and blames nobody without evidence."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from zactor.debug.diagnosis.causes import diagnose
@@ -58,3 +60,13 @@ def test_many_troubles_fit_a_screen():
     assert len(lines) <= 32
     assert max(map(len, lines)) <= 100
     assert "more" in lines[-1]
+
+
+def test_a_crash_stands_before_the_restarts_that_failed_after_it():
+    facts = TopologyFacts({"a": "a"}, 30 * SECOND)
+    facts.nodes["a"] = SimpleNamespace(state="gone", because="", warnings=[])
+    event = {"node": "a", "process": "a", "level": "error"}
+    crash = event | {"event": "process_crashed", "hlc": 10 * SECOND, "signal": "SIGBUS", "running": "a thread"}
+    facts.read([crash, event | {"event": "handler_failed", "hlc": 11 * SECOND, "where": "on_start", "error": "a: X"}])
+
+    assert [each.sort for each in diagnose(facts)] == ["crash", "failure", "down"]

@@ -15,6 +15,8 @@ FATAL = "Fatal Python error"
 """The first words of Python's faulthandler at a crash."""
 
 _PYTHON_FOLDER = re.__file__.removesuffix("re/__init__.py")
+# zactor may be installed at another path on the host that has written a stack.
+_NOT_OF_USERS = re.compile(r"^<|/zactor/(kernel/|live/|stateful/|classes/|actor\.py|context\.py)")
 _THREAD = re.compile(r"(Current thread|Thread) 0x[0-9a-f]+.*\(most recent call first\)")
 _CALL = re.compile(r' +File "(.*)", line (\d+),? in (.*)')
 
@@ -40,7 +42,7 @@ def users_calls(calls: Iterable[StackCall]) -> list[str]:
     Both lists have the innermost call first.
     """
     calls = takewhile(lambda each: not each.file.endswith("zactor/live/main.py"), calls)  # the rest starts a process
-    foreign = [each for each in calls if not is_own_file(each.file) and not each.file.startswith("<")]
+    foreign = [each for each in calls if not is_own_file(each.file) and not _NOT_OF_USERS.search(each.file)]
     installed = [each for each in foreign if "-packages/" in each.file]
     own = [each for each in foreign if "-packages/" not in each.file and not each.file.startswith(_PYTHON_FOLDER)]
     shown = (own or installed)[:CALLS_MAX]

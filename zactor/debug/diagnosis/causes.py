@@ -25,6 +25,9 @@ from zactor.debug.runlog import time_ns
 CONSEQUENCES = ("wait", "failed_ask")
 """The sorts of findings that are left out once their cause is known."""
 
+RESTART_NS = 5 * 10**9
+"""The time within which a failure counts as one of the restart after an earlier failure."""
+
 
 class _Dependency(NamedTuple):
     actor: str
@@ -50,8 +53,10 @@ def diagnose(facts: TopologyFacts) -> list[TroubleFinding]:
     for down in (each for each in kept if each.sort == "down"):
         ends = [each for each in kept if each.sort in ("crash", "failure") and down.nodes[0] in each.nodes]
         if ends and facts.nodes[down.nodes[0]].state in ("gone", "restarting"):
-            fatal.append(max(ends, key=lambda each: each.until_ns or 0))
-            fatal[-1].victims |= down.victims
+            last = max(ends, key=lambda each: each.until_ns or 0)
+            last.victims |= down.victims
+            # An end just before has led to the restarts that failed.
+            fatal += [each for each in ends if each is last or 0 < last.since_ns - (each.until_ns or 0) < RESTART_NS]
 
     def rank(finding: TroubleFinding) -> tuple[bool, bool, int, int]:
         if finding.until_ns is not None and finding not in fatal:

@@ -129,7 +129,9 @@ def _states(facts: TopologyFacts) -> Iterator[TroubleFinding]:
                 silent.add(facts.processes[node])
                 yield _silence(facts, node)
         elif now.warnings:
-            yield TroubleFinding("warning", [node], f"{node} warns: {now.warnings[0]}", now.warnings[1:NAMES_MAX])
+            has_finding = any(each.is_left and is_overdue(each) for each in facts.work.get(node, ActorWork()).handlers)
+            if warnings := [each for each in now.warnings if not (has_finding and each.startswith("threads_left:"))]:
+                yield TroubleFinding("warning", [node], f"{node} warns: {warnings[0]}", warnings[1:NAMES_MAX])
         elif now.state != "ready" and not any(map(is_overdue, facts.work.get(node, ActorWork()).handlers)):
             is_of_another = now.state == "restarting" and _OF_ANOTHER.match(now.because)
             yield TroubleFinding(
@@ -220,6 +222,8 @@ def _floods(facts: TopologyFacts) -> Iterator[TroubleFinding]:
                 *past,
                 *(f"its handler of {handler_text(each)}" for each in work.handlers[:1]),
             ]
+            if most:
+                evidence.append(f"to learn why {largest.sender} sends them, use `trace {largest.message}`")
             yield TroubleFinding(
                 "flood", [actor], f"{actor} has {work.waiting} waiting messages{most}", evidence, since_ns
             )
