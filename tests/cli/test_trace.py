@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
-from zactor.cli.waterfall import message_text
 from zactor.debug.formatting import Contents
+from zactor.debug.request.sentences import message_text
 from zactor.debug.trace import Hop
 from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Ref, encode

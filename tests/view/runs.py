@@ -9,7 +9,7 @@ from zactor import Actor, Message, Ref, Refused, on
 from zactor.live.logs import Lines
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
-from zactor.sim.virtual import Virtual
+from zactor.sim.virtual import Outside, Virtual
 from zactor.topology.model import Instance
 
 NASTY = "</script><img src=x onerror=alert(1)> \"'&; שלום \u202egpj.exe\n%%{init}%% #35;"
@@ -63,7 +63,7 @@ class Source(Actor):
     def odd(self, message: Odd) -> None: ...
 
 
-def record(folder: Path, *messages: Go, budget_bytes: int = 0) -> Path:
+def record(folder: Path, *messages: Go, budget_bytes: int = 0, as_requests: bool = False) -> Path:
     """Record a run. Each `Go` makes 6 messages with itself, and twice its count."""
     folder.mkdir(exist_ok=True)
     virtual, lines, recorders = Virtual(1), Lines(folder / "all.jsonl"), []
@@ -81,10 +81,12 @@ def record(folder: Path, *messages: Go, budget_bytes: int = 0) -> Path:
             lines.add({"level": level, "node": node, "process": process, "event": event} | fields)
 
         kernel.world.log = log  # type: ignore[method-assign]
-    virtual.add("r")
+    home = virtual.add("@client" if as_requests else "r")
+    if as_requests:  # only a program's messages are requests
+        home.life.add("@client", Outside)
     virtual.start()
     virtual.run(seconds=0.01)
-    outside = virtual.outside("r")
+    outside: Any = home.cells["@client"].actor if as_requests else virtual.outside("r")
     for message in messages:
         virtual.result(outside.ask(outside.to("source"), message))
         virtual.run(seconds=0.01)

@@ -93,7 +93,7 @@ def test_any_bytes_in_a_record_give_a_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_python: bool, thorough: bool
 ) -> None:
     """The checksums are made to fit, so that the parsers see the damage."""
-    path, chance = record(tmp_path, Go(count=10, text="x")) / "p.1.rec", random.Random(1)
+    path, chance = record(tmp_path, Go(count=10, text="x"), as_requests=True) / "p.1.rec", random.Random(1)
     whole, [(_, at, end)], _ = segments_of(path)
     places = []
     while at < end:

@@ -12,9 +12,10 @@ from zactor.cli import terminal
 from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.envelopes import form_of
 from zactor.debug.event_text import LEVEL_STYLES, node_of, text_of
-from zactor.debug.formatting import Contents, short_name
+from zactor.debug.formatting import Contents
 from zactor.debug.hops import Hop
 from zactor.debug.request.fates import TIMEOUTS
+from zactor.debug.request.folding import span_of
 from zactor.debug.request.model import (
     BAD_FATES,
     OPEN_FATES,
@@ -32,15 +33,17 @@ from zactor.debug.request.sentences import (
     folds_text,
     main_reasons,
     mark_of,
+    message_text,
     note_of,
     outcome_of,
     reason_text,
     span_text,
+    trouble_text,
+    with_causes,
 )
 from zactor.debug.runlog import Event
 from zactor.errors import is_own_file
 from zactor.message import format_id
-from zactor.recording.values import LostValue
 from zactor.system.terminal import BOLD, CYAN, DIM, GREEN, RED, YELLOW
 from zactor.values.event_names import own_name
 from zactor.values.phrases import counted, cut_after
@@ -79,18 +82,6 @@ _FRAME = re.compile(r'^ +File "(.*)", line (\d+)', re.MULTILINE)
 def screen_columns() -> int:
     """Return `COLUMNS`, or the width of the terminal, or 100. No table fits into fewer than 40."""
     return max(40, shutil.get_terminal_size((100, 40)).columns)
-
-
-def message_text(hop: Hop, contents: Contents, length_max: int = BODY_LENGTH_MAX) -> str:
-    """Return a message's name with the fields that the recording has."""
-    if not hop.wire:
-        return "(in no recording)"
-    name = short_name(hop.wire)
-    if hop.body is None or isinstance(hop.body, LostValue):
-        return name
-    fields = contents.fields(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
-    text = ", ".join(f"{field}={value}" for field, value in fields.items())
-    return one_line(f"{name}({cut_after(text, length_max)})")
 
 
 class WaterfallText:
@@ -137,18 +128,13 @@ class WaterfallText:
         yield from self._wrapped(f"{text} {outcome}", "    ", BOLD + (_tone(subject.fate) or ""))
         trouble = first_trouble(request)
         if trouble is not None and not (trouble.error in TIMEOUTS and subject.fate == "failed"):  # the reasons say more
-            where = f"{short_name(trouble.hop.wire)} at {trouble.hop.target}{trouble.place and f' ({trouble.place})'}"
-            yield from self._wrapped(f"  {where} {note_of(trouble)}", "      ", RED)
-        for reason in main_reasons(request):
-            lead = "  "
-            while True:
+            yield from self._wrapped(f"  {trouble_text(trouble)}", "      ", RED)
+        for main in main_reasons(request):
+            for words, reason in with_causes(main):
+                lead = f"    {words}" if words else "  "
                 room = self._columns - len(lead) - len(reason_text(reason, 0))
                 name = reason.part.message.name if reason.part.message else ""
                 yield from self._wrapped(lead + reason_text(reason, min(60, room + len(name) + 5)), "      ")
-                if reason.because is None:
-                    break
-                lead = "    which spent " if reason.count == 1 else "    of which one spent "
-                reason = reason.because
 
     def _table(self, rows: list[WaterfallRow], began: str) -> Iterator[str]:
         ways = [one_line(self._way(row.message.hop)) for row in rows]
@@ -179,9 +165,8 @@ class WaterfallText:
             label = ""
             number = "" if len(number) > width else number
         way = _cut(way, way_width)
-        alike = [message, *(each for each in row.folded if row.times > 1 and each.hop.wire == message.hop.wire)]
-        times_ns = [time_ns for each in alike for time_ns in (each.start_ns, each.end_ns) if time_ns is not None]
-        took = "-" if message.end_ns is None else span_text(max(times_ns) - min(times_ns))
+        span_ns = span_of(row)
+        took = "-" if span_ns is None else span_text(span_ns)
         label += " " * (width - _width(label) - len(number))
         way += " " * (way_width - _width(way))
         line = f"{label}{terminal.painted(number, DIM)}  {way} {took:>7}  |{self._bar(row)}|"
@@ -221,7 +206,7 @@ class WaterfallText:
             lead += f"{row.times:,} x "
         if hop.is_timer and not self._is_whole and not form_of(hop.wire).origin:
             lead += "timer "
-        text = message_text(hop, self._contents)
+        text = message_text(hop, self._contents, BODY_LENGTH_MAX)
         answer = (
             ""
             if message.answer in (None, "null")

@@ -1,8 +1,8 @@
 """The data of the viewer's page, in named parts. The server sends each part on request; an exported file has all.
 
 `run` is JSON with nodes, spans and log. `columns` has the numbers of each message. `contents/N` has the fields and
-answers of `CHUNK` messages. Times count from the run's origin, since JavaScript's numbers cannot hold nanoseconds
-since 1970.
+answers of `CHUNK` messages. `requests` is the list of requests, and `request/ID` is a waterfall. Times count from the
+run's origin, since JavaScript's numbers cannot hold nanoseconds since 1970.
 """
 
 from __future__ import annotations
@@ -18,8 +18,10 @@ import numpy as np
 from zactor.debug.formatting import LENGTH_MAX
 from zactor.debug.run import PROGRAMS, RunFolder, RunNode
 from zactor.debug.spans import LogMark, Span
+from zactor.message import BUILT_IN
 from zactor.recording.handlers import Handling
 from zactor.values.words import encode
+from zactor.view.requests import PageRequests
 
 MESSAGES_MAX = 2_000_000
 """The most messages in a page; earlier messages are left out. Each takes 70 bytes in the browser."""
@@ -44,6 +46,7 @@ class Parts:
         self.is_live = is_live
         self.can_replay = False  # whether the page may ask its server for the changes of a message
         self._origin_ns = run.note.wall_ns or run.first_ns // SECOND_NS * SECOND_NS
+        self._requests = PageRequests(run, span, self._origin_ns, is_running=is_live)
         rows = run.messages.sent_between(*span)
         self.rows = rows[-MESSAGES_MAX:]
         self._lines = [line for line in run.lines if self._since_ns <= line.at_ns <= self._until_ns]
@@ -53,8 +56,15 @@ class Parts:
                 self.gaps.append(f"{count:,} earlier {name} are left out; see them with --until")
 
     def names(self) -> list[str]:
-        """Return the names of all parts: "run", "columns", and "contents/N" for each chunk of messages."""
-        return ["run", "columns", *(f"contents/{index}" for index in range(-(-len(self.rows) // CHUNK)))]
+        """Return the names of the parts of a saved page, which has only some waterfalls."""
+        return [*self._fixed_names(), *(f"request/{each}" for each in self._requests.saved_ids())]
+
+    def has(self, name: str) -> bool:
+        """Return whether `get` knows a name."""
+        return name.startswith("request/") or name in self._fixed_names()
+
+    def _fixed_names(self) -> list[str]:
+        return ["run", "columns", "requests", *(f"contents/{index}" for index in range(-(-len(self.rows) // CHUNK)))]
 
     def get(self, name: str) -> Iterator[bytes | memoryview]:
         """Yield the encoded content of the part with this name."""
@@ -63,6 +73,10 @@ class Parts:
             yield encode(self._about())
         elif name == "columns":
             yield from (memoryview(column) for column in self._columns())
+        elif name == "requests":
+            yield encode(self._requests.listing(self.rows))
+        elif name.startswith("request/"):
+            yield encode(self._requests.waterfall(name.removeprefix("request/")))
         else:
             rows = self.rows[int(name.removeprefix("contents/")) * CHUNK :][:CHUNK]
             yield encode([(messages.fields(row), messages.answer(row)) for row in rows])
@@ -106,6 +120,8 @@ class Parts:
             "name": run.note.name,
             "run": run.folder.name,
             "replay": [f"{self._command} replay", shlex.join(["-r", str(run.folder.absolute())])],
+            "trace": f"{self._command} trace",
+            "hasRequests": self._has_requests(),
             "canReplay": self.can_replay,
             "isLive": self.is_live,
             "seed": run.note.seed,
@@ -133,6 +149,15 @@ class Parts:
             ],
             "sources": [_source(each, run) for each in sources],
         }
+
+    def _has_requests(self) -> bool:
+        """Return whether a program has sent a message to a node. The page must know that before it has the list."""
+        messages = self._run.messages
+        rows = slice(self.rows.start, self.rows.stop)
+        is_outside = np.array([name.startswith("@") for name in messages.names], bool)
+        sent = np.flatnonzero(is_outside[messages.sender[rows]]) + rows.start
+        kinds = messages.kind[sent[~is_outside[messages.target[sent]]]]
+        return any(not messages.names[kind].startswith(BUILT_IN) for kind in set(kinds.tolist()))
 
     def _of_span(self, span: Span, lanes: dict[str, int]) -> dict[str, Any]:
         until = (2**63 if span.until_ns is None else span.until_ns) - self._origin_ns

@@ -6,6 +6,7 @@ The server reads a run only when a page asks. So the viewer costs a topology not
 from __future__ import annotations
 
 import contextlib
+import itertools
 import secrets
 import socketserver
 import threading
@@ -110,8 +111,10 @@ class _Request(BaseHTTPRequestHandler):
             self._send(HTTPStatus.OK, [encode(found)], "application/json")
         elif path in ("reading", "now"):
             self._send(HTTPStatus.OK, [encode(self.server.look() if path == "now" else self.server.reading())])
-        elif parts is not None and name in parts.names():
-            self._send(HTTPStatus.OK, parts.get(name), "application/octet-stream")
+        elif parts is not None and parts.has(name):
+            pieces = parts.get(name)
+            first = next(pieces)  # before the status is sent, since reading a request can fail
+            self._send(HTTPStatus.OK, itertools.chain([first], pieces), "application/octet-stream")
         else:
             self._send(HTTPStatus.NO_CONTENT if parts is None and reading.isdigit() else HTTPStatus.NOT_FOUND, [])
 

@@ -56,7 +56,7 @@ def first_picture(page: Any, run: Path, count: int) -> float:
     page.goto("about:blank")
     began_s = time.perf_counter()
     with served(str(run)) as address:
-        page.goto(address)
+        page.goto(f"{address}#pane=timeline")
         page.wait_for_function("() => document.body.ariaBusy === 'false'", timeout=1000 * WAIT_S)
         assert sum(hit["count"] for hit in hits(page)) == count
         return time.perf_counter() - began_s
@@ -66,7 +66,7 @@ def longest_frame(page: Any, run: Path) -> float:
     """Return the microseconds of the main thread's longest task while the timeline is dragged, at six zooms."""
     spans = []
     with served(str(run)) as address:
-        page.goto(address)
+        page.goto(f"{address}#pane=timeline")
         page.wait_for_selector("body[aria-busy=false]")
         for _ in range(6):
             page.mouse.move(500, 600)

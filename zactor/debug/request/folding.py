@@ -47,6 +47,14 @@ def unfolded(request: TracedRequest) -> Waterfall:
     return folds.waterfall()
 
 
+def span_of(row: WaterfallRow) -> int | None:
+    """Return how long a row's message took, together with the alike ones that it counts. None means unknown."""
+    message = row.message
+    alike = [message, *(each for each in row.folded if row.times > 1 and each.hop.wire == message.hop.wire)]
+    times_ns = [time_ns for each in alike for time_ns in (each.start_ns, each.end_ns) if time_ns is not None]
+    return None if message.end_ns is None else max(times_ns) - min(times_ns)
+
+
 class _Folds:
     """The messages of a request by their indices, and which of them are hidden."""
 

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from zactor.debug.blame import ROUTINE_ERRORS
+from zactor.debug.formatting import Contents, short_name
+from zactor.debug.hops import Hop
 from zactor.debug.request.delays import DOUBT_NS
 from zactor.debug.request.model import (
     BAD_FATES,
@@ -14,7 +18,9 @@ from zactor.debug.request.model import (
     TracedMessage,
     TracedRequest,
 )
-from zactor.values.phrases import counted
+from zactor.recording.values import LostValue
+from zactor.values.phrases import counted, cut_after
+from zactor.values.text import one_line
 
 REASONS_MAX = 3
 
@@ -70,6 +76,18 @@ def span_text(span_ns: int) -> str:
     return f"{span_ns / 1e9:.2f} s" if span_ns < 10**11 else f"{span_ns / 1e9:.0f} s"
 
 
+def message_text(hop: Hop, contents: Contents, length_max: int = 60) -> str:
+    """Return a message's name with the fields that the recording has."""
+    if not hop.wire:
+        return "(in no recording)"
+    name = short_name(hop.wire)
+    if hop.body is None or isinstance(hop.body, LostValue):
+        return name
+    fields = contents.fields(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
+    text = ", ".join(f"{field}={value}" for field, value in fields.items())
+    return one_line(f"{name}({cut_after(text, length_max)})")
+
+
 def outcome_of(request: TracedRequest) -> str:
     """Return the words that follow the request's text: `took 769 ms, and answered 360`."""
     subject = request.subject
@@ -99,10 +117,24 @@ def first_trouble(request: TracedRequest) -> TracedMessage | None:
     return min(origins, key=lambda each: (each.fate != "crashed", each.end_ns or 0), default=None)
 
 
+def trouble_text(trouble: TracedMessage) -> str:
+    """Return where and how a message has ended badly: `Order at clerk/1 (shop.py:31) FAILED: KeyError`."""
+    place = trouble.place and f" ({trouble.place})"
+    return f"{short_name(trouble.hop.wire)} at {trouble.hop.target}{place} {note_of(trouble)}"
+
+
 def main_reasons(request: TracedRequest) -> list[DelayReason]:
     """Return the largest reason, and the next ones if they matter."""
     least_ns = max(DOUBT_NS, (request.end_ns - request.start_ns) // 6)
     return request.reasons[:1] + [each for each in request.reasons[1:REASONS_MAX] if each.span_ns >= least_ns]
+
+
+def with_causes(reason: DelayReason) -> Iterator[tuple[str, DelayReason]]:
+    """Yield a reason and the reasons behind it, each with the words that join it to the one before."""
+    yield "", reason
+    while reason.because is not None:
+        yield "which spent " if reason.count == 1 else "of which one spent ", reason.because
+        reason = reason.because
 
 
 def reason_text(reason: DelayReason, length_max: int = 60) -> str:

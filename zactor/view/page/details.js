@@ -4,7 +4,7 @@ import { lineRow, list, messageRow, way } from "./rows.js";
 import { ASK, FAR, NO_CAUSE, TIMER } from "./run.js";
 import { states } from "./states.js";
 import { brief, copyButton, duration, fill, h, number, own, quoted } from "./text.js";
-import { change, including, page, view } from "./view.js";
+import { change, chooseRequest, including, page, view } from "./view.js";
 
 const CAUSES_SHOWN = 3;
 
@@ -39,6 +39,7 @@ function ofMessage(run, row) {
     h("p", {}, way(row)),
     run.endingOf(row) && h("p.banner", {}, own(run.endingOf(row))),
     part("Content", content),
+    part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback)?.fields.traceback ?? "")),
     part(
       "Times",
       facts({
@@ -57,9 +58,10 @@ function ofMessage(run, row) {
         soft(run.cause[row] === NO_CAUSE ? "No message: it began here." : "A message that this page does not have."),
     ),
     part(`Effects (${number(effects.length)})`, list(effects, messageRow, 8)),
+    id !== view.request &&
+      h("button", { onclick: () => chooseRequest(id, run.sent[row], run.answered[row] || 0) }, "Show its waterfall"),
     part("Log", list(lines, lineRow, 8)),
     part("Changes", isHandled && changes(run, row)),
-    part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback)?.fields.traceback ?? "")),
     part(
       "Replay to just before it",
       isHandled && command("replay", `${run.replay[0]} ${quoted(target)} --stop-at ${id} ${run.replay[1]}`),

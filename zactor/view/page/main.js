@@ -3,6 +3,7 @@
 import { filtered } from "./filter.js";
 import { showMap } from "./map.js";
 import { readColours } from "./paint.js";
+import { attendRequests, showAllRequests, showPane, showRequests } from "./requests.js";
 import { Outdated, ask, readRun } from "./run.js";
 import { attendSide, showSide } from "./side.js";
 import { $, counted, duration, fill, h, number, own, safe, speak } from "./text.js";
@@ -64,6 +65,7 @@ async function show() {
   if (!page.run) return;
   const row = (page.row = page.run.find(view.m, view.of));
   page.family = row < 0 ? [] : [...page.run.causesOf(row, 10), ...page.run.effectsOf(row).slice(0, 30), row];
+  showRequests();
   showMap();
   showTimeline();
   showSide();
@@ -125,8 +127,8 @@ async function follow() {
       page.now = rows && new Map(rows.map(row => [row.node, row]));
       const isBusy = rows?.reduce((sum, row) => sum + row.busy, 0) > BUSY,
         age = performance.now() - read.at;
-      const isDue = age > read.took / (isBusy && !isStale ? SHARE : 10 * SHARE);
-      if (!rows || (isDue && isFollowing() && !$("sheet").scrollTop)) {
+      const isDue = age > (read.took + newest.listingMs) / (isBusy && !isStale ? SHARE : 10 * SHARE);
+      if (!rows || (isDue && isFollowing() && !$("sheet").scrollTop && !$("request-sheet").scrollTop)) {
         await readAgain();
         isStale = false;
       } else if (!page.isHeld) {
@@ -134,7 +136,8 @@ async function follow() {
         showSide();
       }
       const seconds = Math.floor((performance.now() - read.at) / 1e4) * 10;
-      fill($("refresh"), seconds ? `Read now (${duration(seconds * 1e9)} old)` : "Read now");
+      for (const id of ["refresh", "refresh-requests"])
+        fill($(id), seconds ? `Read now (${duration(seconds * 1e9)} old)` : "Read now");
     }
     await sleep(LOOK_MS);
   }
@@ -151,7 +154,7 @@ function attend() {
     clearTimeout(typing);
     typing = setTimeout(() => {
       typing = 0;
-      change({ q: $("q").value, tab: listing(), from: "", to: "" }, !view.q);
+      change({ q: $("q").value, tab: listing(), request: "", from: "", to: "" }, !view.q);
     }, 200);
   };
   $("node").onchange = () => change({ node: $("node").value, tab: listing() });
@@ -162,17 +165,21 @@ function attend() {
     change({ theme: document.documentElement.dataset.theme === "dark" ? "light" : "dark" }, false);
   $("fold").onclick = () => change({ map: view.map ? "" : "off" }, false);
   $("help").onclick = () => $("keys").showModal();
-  $("refresh").onclick = () => Promise.resolve(reading).then(readAgain);
+  $("refresh").onclick = $("refresh-requests").onclick = () => Promise.resolve(reading).then(readAgain);
   $("verdict").onclick = () => {
     const at = page.run.wrong ?? page.run.last;
     const before = page.shown.rows[Math.max(0, page.shown.before(at) - 16)];
-    change({ ...NO_CHOICE, ...around(Math.min(at, page.run.sent[before] ?? at), at), at, tab: "log" });
+    change({ ...NO_CHOICE, ...around(Math.min(at, page.run.sent[before] ?? at), at), at, tab: "log", pane: "timeline" });
   };
   const keys = {
     "/": () => $("q").focus(),
-    t: () => $("stage").focus(),
+    t: () => showPane("timeline"),
+    r: () => showPane("requests"),
     "?": $("help").onclick,
-    Escape: () => change({ ...NO_CHOICE, tab: "" }),
+    Escape: () => {
+      if (view.pane === "requests" && view.tab !== "details") showAllRequests();
+      else change({ ...NO_CHOICE, tab: "" });
+    },
   };
   addEventListener("keydown", event => {
     if (
@@ -197,6 +204,7 @@ function attend() {
   dark.onchange = show;
   attendTimeline();
   attendSide();
+  attendRequests();
 }
 
 addEventListener("unhandledrejection", event => {

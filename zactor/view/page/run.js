@@ -22,6 +22,7 @@ const COLUMNS = {
   kind: Uint32Array,
   flags: Uint8Array,
 };
+const ID = /^\d{1,4}\.\d{1,4}\.\d{1,13}$/;
 const CHUNKS_KEPT = 200;
 
 export class Outdated extends Error {}
@@ -51,6 +52,9 @@ export async function readRun() {
 class Run {
   #chunks = new Map();
   #changes = new Map();
+  #waterfalls = new Map();
+  #requests;
+  listingMs = 0;
 
   constructor(reading, about, buffer) {
     Object.assign(this, about, { reading, lanes: Int32Array.from(about.lanes) });
@@ -100,7 +104,7 @@ class Run {
 
   /** Returns the rows of an id: a published message has one for each subscriber. */
   rowsOf(text) {
-    if (!/^\d{1,4}\.\d{1,4}\.\d{1,13}$/.test(text)) return [];
+    if (!ID.test(text)) return [];
     const [process, life, sequence] = text.split(".").map(BigInt);
     return places(this.id, (process << 54n) | (life << 42n) | sequence);
   }
@@ -147,6 +151,26 @@ class Run {
 
   async contentOf(row) {
     return (await this.chunkOf(row))[row % this.chunk];
+  }
+
+  requests() {
+    const began = performance.now();
+    return (this.#requests ??= part(this.reading, "requests").then(answer => {
+      this.listingMs = performance.now() - began;
+      return answer.json();
+    }));
+  }
+
+  /** Returns the waterfall of a message, or only a `problem`: see `requests.py`. */
+  async waterfallOf(id) {
+    if (!ID.test(id)) return { problem: `${id} is not the id of a message, such as 4.1.17.` };
+    if (!this.reading && !document.getElementById(`part-request/${id}`)) {
+      const limit = `A saved page has waterfalls for at most ${(await this.requests()).savedMax} requests`;
+      return { problem: `${limit}: the failed and the slowest, unless they are huge. This command shows this one:` };
+    }
+    const read = async () => (await part(this.reading, `request/${id}`)).json();
+    if (!this.#waterfalls.has(id)) this.#waterfalls.set(id, read());
+    return this.#waterfalls.get(id);
   }
 
   /** Returns what a message has changed in its receiver, which the server replays: see `replays.py`. */

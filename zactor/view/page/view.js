@@ -5,6 +5,7 @@ import { $, clamp, speak } from "./text.js";
 const NOTHING = { from: "", to: "", at: "", m: "", of: "", line: "", card: "", tab: "", map: "", fade: "", theme: "" };
 export const NO_FILTER = { q: "", node: "", type: "", level: "", entity: "" };
 export const NO_CHOICE = { m: "", of: "", line: "", card: "", at: "" };
+const NO_REQUEST = { pane: "", request: "", sort: "" };
 const SPAN_MIN = 1000,
   SPAN_MAX = 3600e9;
 const REST_MS = 150;
@@ -16,7 +17,7 @@ export const page = { run: null, shown: null, row: -1, family: [], now: null, is
 
 export function readAddress() {
   const given = new URLSearchParams(location.hash.slice(1));
-  for (const key in { ...NOTHING, ...NO_FILTER }) view[key] = given.get(key) ?? "";
+  for (const key in { ...NOTHING, ...NO_FILTER, ...NO_REQUEST }) view[key] = given.get(key) ?? "";
 }
 
 /** Changes the view. With `isStep`, the Back button undoes it. */
@@ -95,6 +96,15 @@ export function chooseMessage(row, stays = false) {
   speak(
     `${run.typeOf(row)} from ${run.senderOf(row)} to ${view.of} at ${run.clock(run.sent[row])}. ${run.endingOf(row)}`,
   );
+}
+
+/** Returns a view of a request's time, in which the map shows its end. */
+export const during = (start, length) => ({ ...around(start, start + length), at: Math.ceil(start + length) });
+
+/** Opens the waterfall of a message. The map, the lists and the timeline go to its time. */
+export function chooseRequest(request, start, length) {
+  change({ ...during(start, length), pane: "requests", request });
+  $("request-sheet").focus();
 }
 
 /** Returns a view that has a moment in it. */

@@ -1,0 +1,183 @@
+// The list of requests, with a plot of their durations over time. It shares its place with the timeline.
+
+import { matcher } from "./filter.js";
+import { $, bisect, clamp, counted, duration, fill, h, number, own } from "./text.js";
+import { NO_CHOICE, change, chooseRequest, during, isFollowing, page, view } from "./view.js";
+import { showPath, waterfall } from "./waterfall.js";
+
+const PAGE = 50;
+const COLUMNS = { time: "Time", name: "Request", node: "Node", duration: "Duration", outcome: "Outcome" };
+const TONES = { ok: "", refused: "warning", "hid a failure": "warning", unanswered: "warning", failed: "error" };
+const badness = request => Object.keys(TONES).indexOf(request.outcome);
+const sheet = $("request-sheet");
+
+let last = [],
+  subject = "",
+  listed = PAGE,
+  listTop = 0;
+
+/** Returns the pane for an address that names none. A link to a message or a time means the timeline. */
+function firstPane(run) {
+  const isElsewhere = run.because || view.m || view.line || view.to || view.at || view.entity;
+  return view.request || (run.hasRequests && !isElsewhere) ? "requests" : "timeline";
+}
+
+export async function showRequests() {
+  const { run, shown } = page;
+  view.pane ||= firstPane(run);
+  const isShown = view.pane === "requests";
+  $("request-panel").hidden = !isShown;
+  $("time-panel").hidden = isShown;
+  $("to-list").hidden = !view.request;
+  $("refresh-requests").hidden = !run.isLive;
+  const key = [isShown, shown, view.request, view.sort, view.request && page.row, listed];
+  if (key.every((each, index) => each === last[index])) return;
+  last = key;
+  if (!isShown || view.request !== subject) showPath([]);
+  if (!isShown) return;
+
+  const before = subject;
+  subject = view.request;
+  if (!before) listTop = sheet.scrollTop;
+  if (subject !== before) fill(sheet, h("p.soft", {}, "Reading the recordings…"));
+  sheet.ariaBusy = true;
+  const found = await (subject ? run.waterfallOf(subject) : run.requests());
+  if (last !== key) return;
+  if (subject) {
+    fill($("request-count"), own(subject), !found.problem && ` at ${run.clock(found.time, 3)}`);
+    fill(sheet, waterfall(found));
+    showPath(found.path ?? []);
+    if (subject !== before && !found.problem && isFollowing()) change(during(found.time, found.duration), false);
+  } else {
+    showList(found);
+    sheet.scrollTop = listTop;
+    if (before) [...sheet.querySelectorAll("a")].find(link => link.dataset.key === before)?.focus();
+  }
+  sheet.ariaBusy = false;
+}
+
+function showList({ requests, count, problem }) {
+  const chosen = requests.filter(filter());
+  const isCut = requests.length < count;
+  fill(
+    $("request-count"),
+    chosen.length < count && `${number(chosen.length)} of `,
+    counted(count, "request"),
+    isCut && " · of the earlier ones, only the failed and slowest; see all with --until",
+  );
+  if (!chosen.length) {
+    const words = count ? "No request fits." : "The recordings have no request from outside.";
+    fill(sheet, h("p.soft", {}, own(problem || words)));
+    return;
+  }
+  const onclick = () => {
+    listed += PAGE;
+    showRequests();
+  };
+  const more = chosen.length > listed && h("p", {}, h("button", { onclick, "data-key": "more" }, "Show more"));
+  const longest = chosen.reduce((most, each) => Math.max(most, each.duration), 1);
+  fill(sheet, plot(chosen, longest), table(chosen, longest), more);
+}
+
+/** A request fits if the filters have left its message, or if the search names its outcome. */
+function filter() {
+  const { rows } = page.shown,
+    fits = matcher(view.q);
+  return ({ id, row, name, node, outcome }) => {
+    if (rows[bisect(rows.length, index => rows[index], row)] === row) return true;
+    const isOfNode = ["", node, node.split(/[/:]/)[0]].includes(view.node) && ["", node].includes(view.entity);
+    const isFound = view.q === id || fits(`${name} ${node}`, { outcome });
+    return isOfNode && ["", name].includes(view.type) && isFound;
+  };
+}
+
+function table(requests, longest) {
+  const sort = Object.hasOwn(COLUMNS, view.sort.replace("-", "")) ? view.sort : "-time";
+  const column = sort.replace("-", ""),
+    sign = sort === column ? 1 : -1;
+  const valueOf = column === "outcome" ? badness : request => request[column];
+  const sorted = requests.toSorted((one, other) => {
+    if (valueOf(one) === valueOf(other)) return other.duration - one.duration;
+    return valueOf(one) > valueOf(other) ? sign : -sign;
+  });
+  const heads = Object.entries(COLUMNS).map(([name, title]) => {
+    const ascends = name === column ? sign < 0 : ["name", "node"].includes(name);
+    const onclick = () => change({ sort: ascends ? name : `-${name}` }, false);
+    const about = name === column ? { "aria-sort": sign > 0 ? "ascending" : "descending" } : {};
+    return h(`th.${name}`, about, h("button", { onclick, "data-key": name }, title));
+  });
+  const rows = sorted.slice(0, listed).map(request => tableRow(request, longest));
+  return h("table", { id: "request-list" }, h("thead", {}, h("tr", {}, heads)), h("tbody", {}, rows));
+}
+
+const open = request => chooseRequest(request.id, request.time, request.duration);
+
+function tableRow(request, longest) {
+  const content = h("code.soft", {});
+  const pair = ([key, value]) => [" ", own(`${key}=${value.slice(0, 120)}`)];
+  if (request.row >= 0) page.run.contentOf(request.row).then(([all]) => fill(content, Object.entries(all).map(pair)));
+  const onclick = event => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return; // the browser opens the link elsewhere
+    event.preventDefault();
+    open(request);
+  };
+  const link = h("a.stop", { href: `#request=${request.id}`, "data-key": request.id }, own(request.name));
+  const bar = h("i", { style: `width:${(55 * request.duration) / longest}%` });
+  return h(
+    `tr.${TONES[request.outcome]}`,
+    { onclick },
+    h("td.time.soft", {}, page.run.clock(request.time, 3)),
+    h("td", {}, link, content),
+    h("td.node", {}, own(request.node)),
+    h("td.duration", {}, h("span", {}, request.took), bar),
+    h("td", {}, h("span.chip", {}, request.outcome)),
+  );
+}
+
+/** Returns the plot. Of the dots that would cover each other, it has the one with the worst outcome. */
+function plot(requests, longest) {
+  const from = requests[0].time,
+    to = requests.at(-1).time,
+    dots = new Map();
+  for (const request of requests) {
+    const x = to > from ? (100 * (request.time - from)) / (to - from) : 50,
+      y = (100 * request.duration) / longest;
+    const cell = [Math.round(2 * x), Math.round(y / 8)].join();
+    if (!dots.has(cell) || badness(request) > badness(dots.get(cell).request)) dots.set(cell, { request, x, y });
+  }
+  const dot = ({ request, x, y }) =>
+    h(`i.${TONES[request.outcome]}`, {
+      style: `left:${x}%;bottom:${y}%`,
+      title: `${request.name}: ${request.took}, ${request.outcome}`,
+      onclick: () => open(request),
+    });
+  const axis = (name, ...labels) => h(`div.${name}`, {}, ...labels.map(label => h("span", {}, label)));
+  return h(
+    "div",
+    { id: "request-plot", role: "img", "aria-label": `Durations over time, up to ${duration(longest)}` },
+    axis("durations", duration(longest), "0"),
+    h("div.dots", {}, [...dots.values()].map(dot)),
+    axis("times", page.run.clock(from, 3), page.run.clock(to, 3)),
+  );
+}
+
+export const showAllRequests = () => change({ ...NO_CHOICE, request: "", from: "", to: "", tab: "" });
+
+export function showPane(pane) {
+  change({ pane });
+  $(pane === "requests" ? "request-sheet" : "stage").focus();
+}
+
+export function attendRequests() {
+  $("to-requests").onclick = () => showPane("requests");
+  $("to-timeline").onclick = () => showPane("timeline");
+  $("to-list").onclick = showAllRequests;
+  sheet.onkeydown = event => {
+    const by = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (!by) return;
+    event.preventDefault();
+    const stops = [...sheet.querySelectorAll(".stop")],
+      current = event.target.closest("tr")?.querySelector(".stop") ?? event.target;
+    stops[clamp(stops.indexOf(current) + by, 0, stops.length - 1)]?.focus();
+  };
+}
