@@ -50,14 +50,16 @@ def served(*words: str) -> Iterator[str]:
 
 
 def first_picture(page: Any, run: Path, count: int) -> float:
-    """Return the seconds from the command to a painted timeline with all messages. The browser is open already."""
+    """Return the seconds from the command to the list of requests and a whole timeline, in an open browser."""
     from tests.view.browser import hits
 
     page.goto("about:blank")
     began_s = time.perf_counter()
     with served(str(run)) as address:
-        page.goto(f"{address}#pane=timeline")
+        page.goto(address)
         page.wait_for_function("() => document.body.ariaBusy === 'false'", timeout=1000 * WAIT_S)
+        page.wait_for_selector("#request-list", timeout=1000 * WAIT_S)
+        page.keyboard.press("t")
         assert sum(hit["count"] for hit in hits(page)) == count
         return time.perf_counter() - began_s
 
