@@ -1,11 +1,9 @@
 """`why` puts a cause before its victims, and blames nobody without evidence."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from zactor.debug.diagnosis.causes import diagnose
-from zactor.debug.diagnosis.facts import TopologyFacts
+from zactor.debug.diagnosis.facts import NodeNow, TopologyFacts
 from zactor.debug.diagnosis.findings import leader_lines
 from zactor.debug.diagnosis.screen import finding_lines
 from zactor.kernel.formats.work import ActorWork, FailedAsk, MailShare, OpenHandlers
@@ -64,8 +62,8 @@ def test_many_troubles_fit_a_screen():
 
 def test_a_crash_stands_before_the_restarts_that_failed_after_it():
     facts = TopologyFacts({"a": "a"}, 30 * SECOND)
-    facts.nodes["a"] = SimpleNamespace(state="gone", because="", warnings=[])
-    event = {"node": "a", "process": "a", "level": "error"}
+    facts.nodes["a"] = NodeNow("gone")
+    event = {"node": "a", "process": "a", "level": "error", "because": "", "incarnation": 1}
     crash = event | {"event": "process_crashed", "hlc": 10 * SECOND, "signal": "SIGBUS", "running": "a thread"}
     facts.read([crash, event | {"event": "handler_failed", "hlc": 11 * SECOND, "where": "on_start", "error": "a: X"}])
 
