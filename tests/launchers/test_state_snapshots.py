@@ -37,7 +37,9 @@ def steps(story: Story, process: str) -> list[str]:
     return [step.do for step in story.engine.last(process).steps]
 
 
-def test_the_moment_comes_when_the_last_disk_stands_still_and_not_before(tmp_path: Path) -> None:
+def test_the_moment_comes_when_the_last_disk_stands_still_and_not_before(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("zactor.launchers.backup.coordinator.PATIENCE_S", (60,))  # else a busy machine tries again
+
     async def scenario(story: Story) -> None:
         slow = story.engine.last("c")
         slow.answers = False

@@ -115,4 +115,4 @@ def test_a_run_that_nobody_waits_for_logs_its_end_with_an_id_for_trace(
     line = eventually(lambda: re.search(rf"\] {event} key={event} .*", say(launched, "logs")))[0]
 
     assert reason in line
-    assert f'Order(item="{item}")' in say(launched, "trace", line.rpartition(" message_id=")[2])
+    assert f'Order(item="{item}")' in say(launched, "trace", "--all", line.rpartition(" message_id=")[2])

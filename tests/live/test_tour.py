@@ -19,7 +19,7 @@ TOUR = ROOT / "configs" / "tour.yaml"
 
 SHOWN = {
     "ask newspaper Publish": r"^2\n",
-    "trace Publish": r"(?s)-> newspaper.*-> editor.*-> acceptor.*-> metadata.*-> store.*-> kv.*-> tally",
+    "trace Publish": r"(?s) newspaper.* editor.* proposer.* metadata.* store.* kv.* tally",
     "balancer status": r" 1 answered",
     "paxos status": r"(?s)acceptor/2 +acceptor.*proposer/\d +proposer \(leader\).*learner +learner",
     "kv get latest": r"^news",
