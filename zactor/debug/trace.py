@@ -96,6 +96,14 @@ RUN_BITS = 16
 """A run of messages is recorded with its first id alone (`recording/rows.py`), and has fewer than 2 ** 16 messages."""
 
 
+def _names_its_nodes(head: list[Any]) -> bool:
+    """Return whether the head of a recording has its instances, which damage may have changed."""
+    try:
+        return all(isinstance(each["name"], str) for each in head[HEAD_ABOUT]["instances"])
+    except (LookupError, TypeError):
+        return False
+
+
 class Traces:
     """Finds messages and their trees in the recordings of a run, and in the logs in the same folder.
 
@@ -121,7 +129,10 @@ class Traces:
         self._heads: list[tuple[Path, list[Any]]] = []
         for path in sorted(recordings):
             try:
-                self._heads.append((path, read(path, head_only=True).head))
+                head = read(path, head_only=True).head
+                if not _names_its_nodes(head):
+                    raise UserError(f"{path}: cannot read the list of recorded nodes")
+                self._heads.append((path, head))
             except NothingRecorded:
                 continue
             except UserError as problem:

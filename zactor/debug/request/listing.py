@@ -10,6 +10,7 @@ import contextlib
 import time
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import compress, count
 from typing import Any
 
 from zactor.clocks.hlc import WALL_MASK
@@ -43,6 +44,9 @@ from zactor.recording.scan import (
 
 OVERDUE_NS = 10**9
 """A request that has had no answer for so long counts for `failed_ones`. A younger one is merely in flight."""
+
+_SENDER_OFFSET = 6 * 8
+"""In a row of `MESSAGE`, the sender follows six fields of eight bytes."""
 
 _Row = tuple[int, ...]
 """The fields of a `MessageRow`, as a tuple for speed."""
@@ -123,6 +127,13 @@ def _scans(traces: Traces) -> Iterator[_TimedScan]:
                 yield _TimedScan(traces, scan)
 
 
+def _rows_of(senders: set[int], table: bytearray) -> Iterator[_Row]:
+    """Yield the rows of some senders. Most rows are of others, so only the column of senders is read for each row."""
+    column = memoryview(table).cast("I")[_SENDER_OFFSET // 4 :: MESSAGE.size // 4] if senders else ()
+    for offset in compress(count(0, MESSAGE.size), map(senders.__contains__, column)):
+        yield MESSAGE.unpack_from(table, offset)
+
+
 def _add_effects(traces: Traces, told: dict[int, ListedRequest], failed: set[int]) -> None:
     """Let each tell last until its last effect has ended, and fail with any of its effects that nobody awaits."""
     effects: dict[int, list[tuple[_TimedScan, _Row]]] = {}
@@ -180,9 +191,9 @@ class _TimedScan:
         else:
             senders = {index for index, each in enumerate(names) if each[:1] == "@" and each[:8] != "@viewer-"}
             kinds = envelopes | {index for index, each in enumerate(names) if not each.startswith(BUILT_IN)}
-        for row in MESSAGE.iter_unpack(scan.left if is_sent else scan.came) if senders and kinds else ():
+        for row in _rows_of(senders, scan.left if is_sent else scan.came) if kinds else ():
             _, _, _, _, _, body, sender, target, kind, _ = row
-            if kind not in kinds or sender not in senders:
+            if kind not in kinds:
                 continue
             if not name and sender == target:  # the timer of a simulated client
                 continue
