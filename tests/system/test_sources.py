@@ -23,6 +23,7 @@ ALLOWED = {
     r'get_context\("fork': set(),
     r"os\.fork\(": {  # each is reached only with `CAN_FORK`
         "zactor/cli/launch.py",
+        "zactor/cli/replay_crashes.py",
         "zactor/launchers/forkserver.py",
         "zactor/live/prepared.py",
         "zactor/plugins/apart.py",

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from zactor.cli.common import say
 from zactor.debug.runlog import Event, RunLog
+from zactor.system.support import CAN_FORK
 from zactor.values.event_names import own_name
 
 
@@ -28,6 +29,8 @@ def crashes_in(run: Path, node: str) -> list[Event]:
 
 def is_fatal(replay: Callable[[], object]) -> bool:
     """Return whether a replay ends its process. It runs in a fork, without input or output."""
+    if not CAN_FORK:  # the replay itself tries, since the code may have been fixed
+        return False
     pid = os.fork()
     if not pid:
         with contextlib.suppress(BaseException):  # the real replay reports it

@@ -21,6 +21,7 @@ from zactor.home.folders import Home
 from zactor.kernel.formats.wire import InspectWork
 from zactor.kernel.formats.work import ActorWork
 from zactor.launchers.processes import file_stem
+from zactor.system.processes import is_stopped
 from zactor.version import VERSION
 
 WITHOUT_WORK = tuple(f"0.{minor}." for minor in range(8))
@@ -74,10 +75,8 @@ async def _add_work(client: TopologyClient, process: str, facts: TopologyFacts) 
 
 
 def _state_of(row: NodeRow) -> NodeNow:
-    if row["state"] == "hung" and not row["host"]:
-        with contextlib.suppress(OSError):  # only Linux tells
-            if Path(f"/proc/{row['pid']}/stat").read_bytes().rpartition(b") ")[2][:1] in (b"T", b"t"):
-                return NodeNow("paused", f"to let it go on: kill -CONT {row['pid']}")
+    if row["state"] == "hung" and not row["host"] and row["pid"] and is_stopped(row["pid"]):
+        return NodeNow("paused", f"to let it go on: kill -CONT {row['pid']}")
     warnings = [*row.get("troubles", ()), *(f"{name}: {text}" for name, text in row.get("warnings", {}).items())]
     if count := row.get("set_aside"):
         warnings.append(f"{count} parked, which `zactor lost` lists")
