@@ -16,6 +16,7 @@ its limit. They are bounded, so that a worker which dies of every task is still 
 from __future__ import annotations
 
 import random
+import re
 from typing import Literal
 
 import msgspec
@@ -25,6 +26,12 @@ from zactor.backoff import Backoff
 Directive = Literal["resume", "restart", "stop", "escalate"]
 
 SECOND_NS = 1_000_000_000
+
+STOPPED_BY_ITSELF = "stopped by itself"
+"""The reason of an actor that has called `stop`."""
+
+FAILED = "failed: "
+"""Begins the reason of an actor that its policy has stopped after a failure."""
 
 SPARES_PER_RESTART = 4
 """The spare restarts for each restart of the limit. That covers two killers in each crash, with two repeats each."""
@@ -139,3 +146,12 @@ class Restarts:
         since_ns = now_ns - policy.limit_window_ns
         recent = [at for at in self.times_ns if at > since_ns]
         return policy.when != "never" and len(recent) + ends < policy.limit_count
+
+
+def is_given_up(reason: str) -> bool:
+    """Return whether the reason of a final `Down` says that supervision has given the actor up.
+
+    An actor that an operator has stopped is expected back. A launcher ends its reason with the words of a `Decision`.
+    """
+    is_decided = re.search(r"; (\d+ restarts in \S+ s|its policy .*|it ended by itself)$", reason) is not None
+    return is_decided or reason == STOPPED_BY_ITSELF or reason.startswith(FAILED)

@@ -13,7 +13,6 @@ own ask, in `LinkedWorkers._on_outcome`. After a failure, `Balancer.failed` deci
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from functools import partial
 from typing import Any
@@ -29,6 +28,7 @@ from zactor.kernel.connections.rights import FOR_OPERATORS
 from zactor.kernel.delivery.deferring import ReadersBehind as ReadersBehind
 from zactor.kernel.queries.capacity import Capacity, EndIfStuck, GetCapacity
 from zactor.message import BUILT_IN, UNDECODABLE, Message, Opaque, Ref, decoder
+from zactor.supervision import is_given_up
 from zactor.units import format_duration
 from zactor.values.unordered import ANY, UnorderedPath, sorted_within
 
@@ -48,10 +48,6 @@ PAUSES_S = Backoff(0.002, 0.05)
 
 NOT_HANDLED = Opaque(name="", body=Raw(b"\xc0"))
 """The answer to a job for which a worker has no handler."""
-
-GIVEN_UP = re.compile(r"^(failed: |stopped by itself$)|; (\d+ restarts in \S+ s|its policy .*|it ended by itself)$")
-"""Matches the reason of a final `Down` if supervision has given the actor up. The reason of an operator's `stop` does
-not match: such a worker is expected back."""
 
 _decode_fields = decoder(list[Raw])
 
@@ -136,7 +132,7 @@ class LinkedWorkers:
             return
         linked.is_down = True
         linked.is_draining = linked.is_draining and not notice.final
-        linked.given_up = notice.reason if notice.final and GIVEN_UP.search(notice.reason) else ""
+        linked.given_up = notice.reason if notice.final and is_given_up(notice.reason) else ""
         self._leave(linked)
         self._check_hope()
         self._actor.log.info("worker_gone", worker=notice.ref.name, because=notice.reason)

@@ -9,6 +9,7 @@ import msgspec
 from zactor.errors import DeadlineExceeded as DeadlineExceeded
 from zactor.errors import Refused
 from zactor.errors import WorkerLost as WorkerLost
+from zactor.kernel.delivery.peers import is_silence
 from zactor.message import Message
 
 _GIL = "a call that keeps the GIL blocks the whole interpreter also from a thread, and needs a subprocess"
@@ -25,7 +26,7 @@ def lost(worker: str, because: object, *, is_blocking: bool | None = None) -> Wo
 
     `is_blocking` says whether the worker's handler is a `def`; None if that is unknown.
     """
-    hint = _SILENCE_HINTS[is_blocking] if " was silent for " in str(because) else ""
+    hint = _SILENCE_HINTS[is_blocking] if is_silence(str(because)) else ""
     return WorkerLost(f"{worker} is gone, and may have begun it: {because}{hint}")
 
 

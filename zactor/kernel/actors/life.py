@@ -67,7 +67,7 @@ from zactor.kernel.events import stamps
 from zactor.kernel.formats.wire import JOB
 from zactor.kernel.tracing import report_handler_failure
 from zactor.message import NAME_LENGTH_MAX, Keyed, Ref, format_id
-from zactor.supervision import Restarts, Supervision
+from zactor.supervision import FAILED, STOPPED_BY_ITSELF, Restarts, Supervision
 from zactor.topics import Interests, Keep
 from zactor.values.copying import copied
 from zactor.values.secret import Secret
@@ -315,8 +315,7 @@ class Lifecycle:
         if target is cell:
             cell.state = "stopping"
             cell.held = True
-        # Launchers tell a node's own end by this text, and by "failed: " in `_supervise`: see `stopping.OWN_ENDS`.
-        self._kernel.direct(target, "stop", "stopped by itself" if target is cell else f"stopped by {cell.name}")
+        self._kernel.direct(target, "stop", STOPPED_BY_ITSELF if target is cell else f"stopped by {cell.name}")
 
     def stop_now(self, cell: Cell, because: str) -> None:
         """Stop the children, and then the actor. Only an async `on_stop` makes the stop outlast this call."""
@@ -625,7 +624,7 @@ class Lifecycle:
         if directive == "restart":
             self._suspend(cell, error, decision.delay_ns)
         elif directive == "stop":
-            self.stop_now(cell, f"failed: {_reason(error)}")
+            self.stop_now(cell, FAILED + _reason(error))
         elif directive == "escalate":
             parent = cell.parent
             if parent is None and cell in self._kernel.stopping.stops:
@@ -634,7 +633,7 @@ class Lifecycle:
             if parent is None:
                 self.end(cell, f"{cell.name} failed: {decision.because}; the last error: {_reason(error)}")
                 return
-            self.stop_now(cell, f"failed: {_reason(error)}")
+            self.stop_now(cell, FAILED + _reason(error))
             failure = ActorFailed(f"its child {cell.name} failed: {_reason(error)}")
             if self._kernel.tap is not None:
                 self._kernel.tap.is_new_turn = True

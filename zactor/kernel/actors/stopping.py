@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from zactor.actor import Actor
 from zactor.kernel.cell import Cell, JobAsk, Mail, Task, mails_of
+from zactor.supervision import FAILED, STOPPED_BY_ITSELF
 from zactor.units import format_duration
 from zactor.values.phrases import counted
 
@@ -44,7 +45,7 @@ KILLED = "killed: "
 UNFINISHED = "unfinished: "
 """Begins the reason of a stop that has left work undone."""
 
-OWN_ENDS = ("stopped by itself", "failed: ", KILLED)
+OWN_ENDS = (STOPPED_BY_ITSELF, FAILED, KILLED)
 """Begin the reason of a node that nobody told to stop: it has called `stop`, its policy has stopped it after a failure,
 or its `on_stop` was then cut off."""
 

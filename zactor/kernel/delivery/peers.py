@@ -756,7 +756,7 @@ class FailureDetector:
             # A route of an app may block the loop of its gateway. The end of the connection shows a gateway's death.
             is_gateway = link.is_welcome and link.process.startswith(GATEWAY)
             if silent_ns > self._timeout_ns and not is_gateway:
-                because = f"{link.process} was silent for {silent_ns / 1e9:.1f} s"
+                because = f"{link.process}{_WAS_SILENT}{silent_ns / 1e9:.1f} s"
                 if link.is_welcome:
                     self._peers.lose(link, because)
                 else:  # there is no session to end, so messages and asks wait on; only the watchers are told
@@ -808,3 +808,11 @@ class FailureDetector:
     def on_beat(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         """Note how late the other process's loop is, for `ps`. Any frame counts as a sign of life."""
         link.late_ns = _late_ns(letter.body)
+
+
+_WAS_SILENT = " was silent for "
+
+
+def is_silence(because: str) -> bool:
+    """Return whether the text of a failure says that a peer was lost because it sent no heartbeats."""
+    return _WAS_SILENT in because
