@@ -74,7 +74,8 @@ REST_NS = 20_000_000
 """The least time that each unlikely failure adds to a rest."""
 
 PROBE_NS = 250_000_000
-"""The time after a worker's last failure from which a lost request ends its rest or its ejection."""
+"""The time after a worker's last failure from which a lost request ends its rest or its ejection. With fewer than
+`FAILURES_MAX` failures in a row it is shorter in proportion, so a short fault costs little more than its own time."""
 
 FORMER_MAX = 256
 """The most workers that are remembered after they have left. The oldest is forgotten first."""
@@ -453,7 +454,10 @@ class WorkerPool:
     def probe(self, count: int, now_ns: int) -> None:
         """Let an idle worker that rests or is ejected try again, for each of `count` requests that were lost."""
         avoided = [each for each in self.workers.all.values() if each.is_resting or each.ejected_until_ns]
-        due = [each for each in avoided if not each.held and now_ns - each.failed_ns >= PROBE_NS]
+        step_ns = PROBE_NS // FAILURES_MAX
+        due = [
+            each for each in avoided if not each.held and now_ns - each.failed_ns >= each.failures_in_a_row * step_ns
+        ]
         for worker in sorted(due, key=lambda each: each.failed_ns)[:count]:
             worker.ejected_until_ns = min(worker.ejected_until_ns, now_ns)
             self._wake(worker)

@@ -98,6 +98,7 @@ class RequestQueue:
 
     def put_back(self, request: Request) -> None:
         """Put a request back at the head of its priority, even into a full queue: the request has waited longest."""
+        request.is_demoted = False
         request.is_late = False
         level = self._level(request)
         level[request.number] = request
@@ -106,7 +107,7 @@ class RequestQueue:
         self.size += request.size
 
     def _level(self, request: Request) -> OrderedDict[int, Request]:
-        key = request.priority - DEMOTION if request.is_late else request.priority
+        key = request.priority - DEMOTION if request.is_demoted else request.priority
         level = self._levels.get(key)
         if level is None:
             level = self._levels[key] = OrderedDict()
@@ -122,7 +123,7 @@ class RequestQueue:
     def demote(self, request: Request) -> None:
         """Move a request that would be late behind the others of its priority. It still counts for the limits."""
         del self._level(request)[request.number]
-        request.is_late = True
+        request.is_demoted = True
         self._level(request)[request.number] = request
 
     def level_of(self, request: Request) -> OrderedDict[int, Request]:

@@ -78,11 +78,11 @@ class Request(msgspec.Struct, eq=False):
       dropped under overload. If it fails, the client retries it, and the balancer does not.
     - `is_job` is true if the request is a background job, whose sender does not wait for the result.
     - `is_declined` is true if your method `pick` has chosen no worker for the request, although all workers were idle.
-    - `is_late` is true if the request has to let newer requests of its priority pass, because the workers keep missing
-      deadlines. It then waits until a worker is idle.
+    - `is_late` is true if the workers keep missing deadlines, and this request would probably miss its own on every
+      available worker. The request has then waited until a worker was idle.
     - `tried` names the workers that have failed to handle the request, and `error` is the error to report.
     - `holders` is the number of workers that have the request now. `worker` is the last worker that it was sent to.
-    - `asker`, `message`, `service` and `picked` are for the balancer's own use.
+    - `asker`, `message`, `service`, `picked` and `is_demoted` are for the balancer's own use.
     """
 
     number: int
@@ -107,6 +107,7 @@ class Request(msgspec.Struct, eq=False):
     is_declined: bool = False
     is_late: bool = False
     picked: PoolWorker | None = None
+    is_demoted: bool = False
 
 
 class PoolWorker:

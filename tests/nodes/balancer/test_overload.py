@@ -332,4 +332,18 @@ def test_a_pick_that_would_be_late_stands_only_for_the_policy_of_a_user(is_custo
 
     world.act(waits_ms)
 
-    assert (world.worker(request).name, request.is_late) == (name, waits_ms > 0)
+    assert (world.worker(request).name, request.is_demoted) == (name, waits_ms > 0)
+
+
+@pytest.mark.parametrize(("waits_ms", "is_late"), [(300, False), (950, True)])
+def test_a_users_policy_sees_a_demoted_request_as_late_only_if_it_has_no_chance(waits_ms, is_late) -> None:
+    world = World(workers=0)
+    world.balancer = Balancer(CheckedPolicy(FirstByName(), print), BalancerSettings(), Random(1), world.now_ns)
+    world.balancer.join("idle")
+    answer_in_100_ms(world, 40)
+    world.balancer.pool.lateness.demotes_until_ns = world.now_ns + MINUTE_NS
+    request = world.admit(1000)
+
+    world.act(waits_ms)
+
+    assert (request.is_demoted, request.is_late) == (True, is_late)
