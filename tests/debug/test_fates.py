@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.debug.planted import Plan, PlantedRun, Work
+from tests.debug.planted import Plan, PlantedRun, Work, Worker
 from zactor.debug.crashes import Reports
 from zactor.debug.request.listing import failed_ones, requests_in
 from zactor.debug.request.reading import running_at_end
@@ -104,3 +104,11 @@ def test_a_failed_request_is_preferred_to_a_hidden_failure_and_to_a_refusal(tmp_
         run.work(Plan("a"))
 
         assert [each.id for each in failed_ones(requests_in(run.traces()))] == [number]
+
+
+def test_a_node_that_has_only_started_runs_no_handler(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"})
+
+    run.virtual.processes["p"].kernel.life.add("late", Worker)
+
+    assert running_at_end(tmp_path / "p.1.rec", run.traces().contents) is None

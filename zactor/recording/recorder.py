@@ -400,6 +400,8 @@ class Recorder:
             self._write((INPUT, cell.name, when, kind, widened(recorded)))
         except Exception as problem:
             self._write((INPUT, cell.name, when, kind, (unkept(problem),)))
+        if kind == "boot" and self._kernel.turning is None:  # no pass may follow, whose end would end this turn
+            self._end_turn()
 
     def reading(self, cell: Cell, value: Any) -> Any:
         """Record a reading of a clock, and return the reading. Successive readings of an actor share an entry."""

@@ -168,9 +168,8 @@ def _say_blocked(traces: Traces) -> None:
         with contextlib.suppress(LookupError, OSError, UserError):  # nothing is known of that process
             now_ns = time.time_ns()
             running = running_at_end(path, traces.contents) if is_being_written(path) else None
-            # A turn without a message proves nothing: the end of a start may not be written yet.
-            if running is not None and running.messages and (span_ns := now_ns - running.since_ns) > BLOCKED_NS:
-                names = " or ".join(dict.fromkeys(each.name for each in running.messages))
+            if running is not None and (span_ns := now_ns - running.since_ns) > BLOCKED_NS:
+                names = " or ".join(dict.fromkeys(each.name for each in running.messages)) or "a hook or a handler"
                 say(f"{running.actor} has been in {names} for {span_text(span_ns)}: newer requests to it are missing")
 
 
