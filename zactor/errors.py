@@ -328,6 +328,16 @@ def unsendable_text(actor: str, reason: object) -> str:
     return f"{actor}: {_UNSENDABLE}: {reason}"
 
 
+def with_handler(text: str, handler: str) -> str:
+    """Add the name of the handler to an `unsendable_text`."""
+    return f"{text} (in {handler})"
+
+
+def without_handler(text: str) -> str:
+    """Return the text that `with_handler` got, or "" for any other text."""
+    return text.rpartition(" (in ")[0]
+
+
 def is_unsendable_text(text: str) -> bool:
     """Return whether an error is about the answer, and not about the request."""
     return _UNSENDABLE in text

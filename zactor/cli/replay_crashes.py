@@ -14,6 +14,7 @@ from pathlib import Path
 
 from zactor.cli.common import say
 from zactor.debug.runlog import Event, RunLog
+from zactor.kernel.formats.work import A_THREAD, NO_HANDLER
 from zactor.system.support import CAN_FORK
 from zactor.values.event_names import own_name
 
@@ -23,7 +24,7 @@ def crashes_in(run: Path, node: str) -> list[Event]:
     with RunLog(run) as log:
         events = log.read(is_last=True, may_fit=lambda line: b"process_crashed" in line)
         crashes = [each for each in events if own_name(each) == "process_crashed" and "incarnation" in each]
-    in_turns = (each for each in crashes if each.get("running") not in ("no handler", "a thread"))
+    in_turns = (each for each in crashes if each.get("running") not in (NO_HANDLER, A_THREAD))
     return [each for each in in_turns if f"{each['node']}/".startswith(f"{node}/")]
 
 

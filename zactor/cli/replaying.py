@@ -19,7 +19,7 @@ from zactor.cli.replaycode import Project, instances_of
 from zactor.debug.alone import OnLog
 from zactor.debug.coverage import first_turn_ns
 from zactor.debug.log_fields import FieldReport, LogFieldComparison
-from zactor.debug.outcome import ReplayOutcome
+from zactor.debug.outcome import AN_INPUT, ReplayOutcome
 from zactor.debug.watch import ChangeWatch
 from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError
@@ -241,7 +241,7 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
         return code
     if outcome.unkept:
         say(f"the replay cannot check the actor {outcome.node} any further: {outcome.unkept}")
-    is_missing = outcome.unkept and difference.output == "an input"
+    is_missing = outcome.unkept and difference.output == AN_INPUT
     sys.stdout.write("the replay stopped early\n" if is_missing else f"{harmless(difference.output)} differs\n")
     for name in ("handling", "where") if is_missing else ("recorded", "replayed", "handling", "where"):
         value = getattr(difference, name)

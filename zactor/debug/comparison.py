@@ -8,7 +8,7 @@ from typing import Any
 from zactor.debug.outcome import Differs
 from zactor.debug.shown import own_message, recorded_text, same_value, text_of
 from zactor.debug.wording import is_reworded
-from zactor.errors import ActorFailed, Failure, TooLarge
+from zactor.errors import ActorFailed, Failure, TooLarge, is_unsendable_text, without_handler
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.cell import Cell, Mail, RemoteAsk
 from zactor.kernel.formats.layouts import layout_of
@@ -160,7 +160,7 @@ class OutputComparison:
             return
         if (
             error is None
-            and "its answer cannot be sent" in known.body[1]
+            and is_unsendable_text(known.body[1])
             and len(encoded(body)) + sum(map(len, blobs)) > ANSWER_BYTES
         ):
             self.compared += 1  # the answer is too large for a frame, which only a real connection notices
@@ -171,7 +171,7 @@ class OutputComparison:
 
     def _compare_error(self, output: str, known: RecordedOutput, error: BaseException) -> None:
         failure = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
-        texts = (str(failure)[:10_000], str(failure).rpartition(" (in ")[0])  # earlier versions named no handler
+        texts = (str(failure)[:10_000], without_handler(str(failure)))  # earlier versions named no handler
         # The body of a recorded error begins with its wire name and its text.
         is_same_class = known.wire == "error" and known.body[0] == failure.wire
         if not is_same_class or not (known.body[1] in texts or is_reworded(error, known.body[1], self._version)):
@@ -182,13 +182,14 @@ class OutputComparison:
         """Compare an operation on the disk or in a thread, by its digest."""
         try:
             self._compare_digest(cell, "operation", operation_digest(number, operation), operation)
-        except Differs as problem:
+        except Differs:
+            recorded_kind, _ = self._story.outputs[self.outputs - 1]
             # The digest of a call or a write must differ if the recording lacks one of its values.
             if isinstance(operation, FUNCTIONS):
                 lacks = Secret.blanks_used > self.blanks_used or Placeholder.TEXT in repr(operation)
             else:
                 lacks = has_blank(getattr(operation, "data", b""))
-            if not (lacks and problem.parts.recorded.startswith("operation")):
+            if not (lacks and recorded_kind == "operation"):
                 raise
             self.unknown += 1
 

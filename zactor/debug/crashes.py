@@ -23,7 +23,6 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.debug.blame import batch_size, is_in_hook
-from zactor.debug.dead_letters import UNCLEAN
 from zactor.debug.formatting import Contents
 from zactor.debug.request.model import RunningHandler
 from zactor.debug.request.reading import running_at_end
@@ -35,6 +34,7 @@ from zactor.recording.fields import MailRow, RoutedRow, named
 from zactor.recording.file import ACTOR, INPUT, INPUT_TAG, INPUT_VALUES, KIND, RING_BYTES, ROUTED, EntrySearch, read
 from zactor.recording.scan import MESSAGE, TIMER, TURN, MessageRow, RecordedNode, RecordingScan, SegmentHead
 from zactor.storage.atomic import write_output
+from zactor.system.exit_codes import is_crash
 from zactor.values.event_names import own_name
 from zactor.values.text import harmless, readable
 from zactor.values.words import to_json
@@ -90,7 +90,7 @@ class Reports:
         for content in self._logs("*"):
             found += [each for each in own_events(content, "handler_failed") if "traceback" in each]
             ends = events_with(content, b'"process":"@launcher","event":"process_')
-            found += [each for each in ends if own_name(each) and UNCLEAN.search(str(each.get("because")))]
+            found += [each for each in ends if own_name(each) and is_crash(str(each.get("because")))]
         return sorted((each for each in found if isinstance(each.get("node"), str)), key=stamp_of)
 
     def write_all(self, fetched_ns: int = 1 << 64) -> None:

@@ -18,7 +18,7 @@ from zactor.debug.blame import is_in_hook
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.system.exit_codes import UNCLEAN as UNCLEAN
-from zactor.system.exit_codes import is_clean_exit
+from zactor.system.exit_codes import is_clean_exit, is_crash
 from zactor.values.event_names import own_name
 
 ENDINGS = ("process_restarting", "process_waiting", "process_gone", "process_stopped")
@@ -100,7 +100,7 @@ class Losses:
         The event of a stop by command does not say whether the process obeyed in time.
         """
         is_orderly = process in self._closed or (name == "process_stopped" and process not in self.with_process)
-        if UNCLEAN.search(because) or not (is_orderly or is_clean_exit(because)):
+        if is_crash(because) or not (is_orderly or is_clean_exit(because)):
             self._died.add(process)
         self._closed.discard(process)
         self._note_end(process)

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Raw
 
 from zactor.debug.alone import read_again
-from zactor.debug.outcome import Differs
+from zactor.debug.outcome import AN_INPUT, Differs
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, basic_mark, layout_of
 from zactor.kernel.formats.wire import opaque_parts
@@ -55,9 +55,7 @@ class InputDecoder:
                     name=name, body=body, blobs=blobs, is_idempotent=fed.is_idempotent, is_stream=fed.is_stream
                 )
             if handler is None:
-                raise Differs(
-                    "an input", f"{fed.wire} {format_id(fed.id)}", "the class has no handler for this message"
-                )
+                raise Differs(AN_INPUT, f"{fed.wire} {format_id(fed.id)}", "the class has no handler for this message")
             own = layout_of(handler.message)
             mark, text = self._layouts.get(fed.wire, ("", b""))
             mark = MARK + fed.mark if fed.mark else mark  # a letter has the mark of its sender's version
@@ -68,14 +66,14 @@ class InputDecoder:
             ):
                 recorded = f"{fed.wire} {format_id(fed.id)}, defined as {Layout(mark, text)}"
                 raise Differs(
-                    "an input",
+                    AN_INPUT,
                     recorded,
                     f"the message's class has changed, and is now {own}; replay with the code that made the recording",
                 )
             return read_for(handler, fed.body, blobs)
         except Exception as problem:
             raise Differs(
-                "an input", f"{fed.wire} {format_id(fed.id)}", f"the current code cannot decode this message: {problem}"
+                AN_INPUT, f"{fed.wire} {format_id(fed.id)}", f"the current code cannot decode this message: {problem}"
             ) from None
 
     def result(self, wait: Wait, row: ResultRow) -> tuple[Any, BaseException | None]:
@@ -135,7 +133,7 @@ class InputDecoder:
         except NotRecordable as problem:
             self.unkept = self.unkept or f"the recorded result of a call cannot be restored ({problem})"
             raise Differs(
-                "an input", "the result of a call", "that result cannot be rebuilt from the recording"
+                AN_INPUT, "the result of a call", "that result cannot be rebuilt from the recording"
             ) from None
 
     def _pieces(self, what: str, recorded: Sequence[bytes]) -> tuple[bytes, ...]:

@@ -12,6 +12,9 @@ from zactor.message import format_id
 
 FAILURES_SHOWN = 3
 
+AN_INPUT = "an input"
+"""The `output` of a difference at which a recorded input could not be fed to the actor."""
+
 
 class Difference(msgspec.Struct, frozen=True):
     """The first output of a replay that differs from the recording, described for people."""

@@ -32,7 +32,7 @@ from zactor.clocks.clock import Interval
 from zactor.debug.alone import IdleTap, OnLog, RecordedInputs, ReplayWorld, break_at, check_given, place_below
 from zactor.debug.comparison import OutputComparison
 from zactor.debug.decoding import InputDecoder
-from zactor.debug.outcome import Difference, ReplayOutcome
+from zactor.debug.outcome import AN_INPUT, Difference, ReplayOutcome
 from zactor.debug.outcome import Differs as Differs
 from zactor.debug.outcome import Stopped as Stopped
 from zactor.debug.shown import output_after, own_handler, own_message, place_of, place_of_function, text_of
@@ -242,7 +242,7 @@ class Replay(IdleTap):
         except Needed as problem:
             self._decoder.unkept = f"a handler uses a value that could not be recorded: {problem}"
             difference = self._difference(
-                Differs("an input", str(problem), "nothing").with_traceback(problem.__traceback__)
+                Differs(AN_INPUT, str(problem), "nothing").with_traceback(problem.__traceback__)
             )
         except Stopped:
             if self._watched is not None and self._watched.error is not None:
@@ -436,7 +436,7 @@ class Replay(IdleTap):
                 self._decoder.unkept = self._decoder.unkept or f"{lost} could not be recorded ({value.because})"
                 # A replay can go on without the result of a call: a stand-in raises only if the handler uses it.
                 if what != "settle" or named(ResultRow, values).how != "value":
-                    raise Differs("an input", what, "the value of that input is missing from the recording")
+                    raise Differs(AN_INPUT, what, "the value of that input is missing from the recording")
         if what == "timer":
             timer = named(TimerRow, values)
             if cell.due is None:
@@ -487,7 +487,7 @@ class Replay(IdleTap):
             self._decoder.unkept = (
                 self._decoder.unkept or f"the content of a message could not be recorded ({fed.body.because})"
             )
-            raise Differs("an input", "a message", "the content of that message is missing from the recording")
+            raise Differs(AN_INPUT, "a message", "the content of that message is missing from the recording")
         return self._decoder.message(self._cell, fed)
 
     # --- the report

@@ -11,6 +11,7 @@ from typing import Any
 
 from zactor.clocks import hlc
 from zactor.errors import UserError
+from zactor.kernel.formats.work import A_THREAD, NO_HANDLER
 from zactor.live.assignment import Assignment
 from zactor.live.logs import OUTPUT_BYTES, Lines
 from zactor.message import format_id
@@ -46,7 +47,7 @@ def _circumstances(recording: Path, printed: str) -> dict[str, Any]:
     stack = next((users_calls(each.calls) for each in threads if each.is_current), [])
     fields = {"stack": stack} if stack else {}
     if threads and not threads[-1].is_current:
-        return {"running": "a thread", **fields}
+        return {"running": A_THREAD, **fields}
     return _running(recording) | fields
 
 
@@ -58,7 +59,7 @@ def _running(recording: Path) -> dict[str, Any]:
     except (LookupError, UserError, OSError):
         return {"running": "unknown"}
     if running is None:
-        return {"running": "no handler"}
+        return {"running": NO_HANDLER}
     if len(running.messages) != 1:
         count = len(running.messages)
         return {"node": running.actor, "running": f"one of {count} handlers" if count else "a hook or a handler"}

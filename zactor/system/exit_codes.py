@@ -7,13 +7,17 @@ import re
 EXIT_ENDED = 70  # sysexits' EX_SOFTWARE: a failure went beyond the actors
 
 UNCLEAN = re.compile(r"killed by signal|exit [1-9]")
-"""Finds the `exit_text` of a process that has crashed."""
 
 
 def exit_text(code: int, because: str = "") -> str:
     """Describe the end of a process by its exit code, after the reason if one is known."""
     text = f"killed by signal {-code}" if code < 0 else f"exit {code}"
     return f"{because} ({text})" if because else text
+
+
+def is_crash(text: str) -> bool:
+    """Return whether a text has the `exit_text` of a process that has crashed."""
+    return UNCLEAN.search(text) is not None
 
 
 def is_clean_exit(text: str) -> bool:

@@ -21,6 +21,7 @@ from zactor.debug.diagnosis.findings import (
     is_overdue,
 )
 from zactor.debug.runlog import time_ns
+from zactor.kernel.formats.work import A_FREE_THREAD, A_THREAD
 
 CONSEQUENCES = ("wait", "failed_ask")
 """The sorts of findings that are left out once their cause is known."""
@@ -122,9 +123,9 @@ def _dependencies(facts: TopologyFacts) -> Iterator[_Dependency]:
                 yield _Dependency(
                     actor, handler.target, handler_text(handler) + place, is_brief=handler.age_ns < LONG_NS // 4
                 )
-            elif handler.awaits == "a free thread":
+            elif handler.awaits == A_FREE_THREAD:
                 for other in facts.nodes_in(facts.processes.get(actor)):
-                    if other in facts.work and any(each.awaits == "a thread" for each in facts.work[other].handlers):
+                    if other in facts.work and any(each.awaits == A_THREAD for each in facts.work[other].handlers):
                         yield _Dependency(actor, other, handler_text(handler))
         for target, message in work.asks.items():
             yield _Dependency(actor, target, f"awaits the answer of {target} to {message}")

@@ -11,7 +11,7 @@ from zactor.debug.dead_letters import ENDINGS
 from zactor.debug.request.model import RunningHandler
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.formats.work import ActorWork
-from zactor.system.exit_codes import UNCLEAN, is_reported_failure
+from zactor.system.exit_codes import is_crash, is_reported_failure
 from zactor.values.event_names import FAILURE_EVENTS, PRINTED, own_name
 
 RECENT_NS = 15 * 60 * 10**9
@@ -74,7 +74,7 @@ class TopologyFacts(msgspec.Struct):
                 self.blocked.pop(process, None)
                 self.printed.pop(process, None)
                 because = str(event.get("because"))
-                if name in ENDINGS and UNCLEAN.search(because) and not is_reported_failure(because):
+                if name in ENDINGS and is_crash(because) and not is_reported_failure(because):
                     sort = "death"
             if sort:
                 self.events.setdefault(sort, deque(maxlen=EVENTS_MAX)).append(event)

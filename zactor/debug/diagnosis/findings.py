@@ -13,7 +13,7 @@ import msgspec
 
 from zactor.debug.diagnosis.facts import TopologyFacts, group_of
 from zactor.debug.runlog import Event, clock_of, time_ns
-from zactor.kernel.formats.work import ActorWork, OpenHandlers
+from zactor.kernel.formats.work import A_FREE_THREAD, A_HOOK, A_RESULT, NO_HANDLER, ActorWork, OpenHandlers
 from zactor.message import format_id
 from zactor.system.stacks import calls_in, dumped_threads, users_calls
 from zactor.values.phrases import shortened
@@ -193,7 +193,7 @@ def _hangs(facts: TopologyFacts) -> Iterator[TroubleFinding]:
                 evidence += sender_lines(work)
             if handler.target in facts.work and (laters := facts.work[handler.target].laters):
                 evidence.append(f"{handler.target} has put off {laters} of its answers with self.later()")
-            sort: FindingSort = "wait" if handler.target or handler.awaits in ("a result", "a free thread") else "hang"
+            sort: FindingSort = "wait" if handler.target or handler.awaits in (A_RESULT, A_FREE_THREAD) else "hang"
             since_ns = facts.now_ns - handler.age_ns
             yield TroubleFinding(
                 sort, [actor], f"{actor}: {handler_text(handler)}", evidence, since_ns, None, handler.id
@@ -241,7 +241,7 @@ def _crashes(facts: TopologyFacts) -> Iterator[TroubleFinding]:
     for events in alike.values():
         last = events[-1]
         running = last.get("message") or last.get("running")
-        unblamed = {"no handler": "while no handler ran", "unknown": "and what it ran is unknown", None: ""}
+        unblamed = {NO_HANDLER: "while no handler ran", "unknown": "and what it ran is unknown", None: ""}
         what = f"{last.get('signal') or last['because']} {unblamed.get(running, f'in {running}')}"
         finding = _repeated(
             "crash", events, "crashed" if running else "died", what.strip(), stack_lines(last.get("stack", []))
@@ -287,7 +287,7 @@ def _repeated(sort: FindingSort, events: list[Event], verb: str, what: str, evid
 
 def _pauses(facts: TopologyFacts) -> Iterator[TroubleFinding]:
     stalls = [each for each in facts.recent("process_stood_still") if each["still_ms"] * 10**6 >= LONG_NS]
-    stalls = [each for each in stalls if each.get("message") != "a hook"]  # a slow start is no trouble
+    stalls = [each for each in stalls if each.get("message") != A_HOOK]  # a slow start is no trouble
     longest = {each["process"]: each for each in sorted(stalls, key=lambda each: each["still_ms"])}
     for process, stall in longest.items():
         nodes = facts.nodes_in(process)

@@ -14,7 +14,7 @@ from pathlib import Path
 from statistics import median_high
 from typing import NamedTuple
 
-from zactor.debug.dead_letters import ENDINGS, UNCLEAN
+from zactor.debug.dead_letters import ENDINGS
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop, encoded_body, wall_ns_of
 from zactor.debug.request.model import NamedMessage
@@ -25,6 +25,7 @@ from zactor.kernel.formats.timeline import IN_HANDLER
 from zactor.message import encode
 from zactor.recording.fields import TurnStart
 from zactor.recording.file import HEAD_INCARNATION, HEAD_PROCESS, INPUT, KIND, MAIL, SETTLED, TURN, EntrySearch
+from zactor.system.exit_codes import is_crash
 
 SAMPLE = 32
 """How many entries are read to compare a process's two clocks."""
@@ -244,7 +245,7 @@ def ends_of(traces: Traces, process: str) -> Iterator[ProcessEnd]:
         for event in (event for name in ENDINGS for event in own_events(content, name)):
             if event.get("node") == process:
                 because = str(event.get("because"))
-                yield ProcessEnd(time_ns(event), crash=because.partition(";")[0] if UNCLEAN.search(because) else "")
+                yield ProcessEnd(time_ns(event), crash=because.partition(";")[0] if is_crash(because) else "")
 
 
 def _is_open(turns: ProcessTurns, message: SeenMessage) -> bool:

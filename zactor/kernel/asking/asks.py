@@ -49,6 +49,7 @@ from zactor.errors import (
     Unhandled,
     raised_text,
     unsendable_text,
+    with_handler,
 )
 from zactor.kernel.actors.raised import quoting
 from zactor.kernel.asking.forwarding import post_answer, post_ask
@@ -326,7 +327,7 @@ def unsendable_answer(
         return quoting(problem, TooLarge(text))
     if not handler:
         return quoting(problem, ActorFailed(text, ""))
-    return quoting(problem, ActorFailed(f"{text} (in {handler})", f"{handler} returned this answer"))
+    return quoting(problem, ActorFailed(with_handler(text, handler), f"{handler} returned this answer"))
 
 
 def _converted(ask: Wait, value: Any) -> tuple[object, BaseException | None]:

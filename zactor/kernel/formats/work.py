@@ -2,6 +2,13 @@
 
 import msgspec
 
+# These words are sent and logged, and their readers decide by them. They say what a handler awaits, or what has run.
+A_THREAD = "a thread"
+A_FREE_THREAD = "a free thread"
+A_RESULT = "a result"
+A_HOOK = "a hook"
+NO_HANDLER = "no handler"
+
 
 class OpenHandlers(msgspec.Struct):
     """Alike handlers that wait, described by the oldest one. A stack has its innermost call first."""

@@ -15,6 +15,7 @@ from zactor.classes.callables import check_result
 from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.reports import ActorReport, LinkReport, ProcessInspection, TotalsReport
+from zactor.kernel.formats.work import A_THREAD
 from zactor.message import BUILT_IN, format_id
 from zactor.values.phrases import shortened
 from zactor.values.text import readable
@@ -167,7 +168,7 @@ def awaited(wait: Wait) -> str | None:
     if wait.target is not None:
         return None
     if wait.operation is not None:
-        names: dict[type, str] = {InThread: "a thread", Call: "a library", Listen: "its port", Hear: "its port"}
+        names: dict[type, str] = {InThread: A_THREAD, Call: "a library", Listen: "its port", Hear: "its port"}
         return next((name for kind, name in names.items() if isinstance(wait.operation, kind)), "its disk")
     waits = wait.cell.kernel.waits
     disk = wait.cell.disk

@@ -9,7 +9,17 @@ from typing import TYPE_CHECKING
 from zactor.errors import Refused
 from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Task, Wait, sender_name
 from zactor.kernel.envelopes import shown_name, shown_name_of_encoded, shown_text
-from zactor.kernel.formats.work import ActorWork, FailedAsk, MailShare, OpenHandlers, RunningCall
+from zactor.kernel.formats.work import (
+    A_FREE_THREAD,
+    A_HOOK,
+    A_RESULT,
+    A_THREAD,
+    ActorWork,
+    FailedAsk,
+    MailShare,
+    OpenHandlers,
+    RunningCall,
+)
 from zactor.kernel.queries.inspection import awaited
 from zactor.message import format_id
 from zactor.system.stacks import suspended_calls
@@ -66,7 +76,7 @@ def handler_name(mail: Mail) -> str:
     """Return the name of a message, or that of the hook for which the mail stands."""
     if mail is ON_STOP:
         return "on_stop"
-    return "a hook" if mail.message is None else shown_name(mail.message)
+    return A_HOOK if mail.message is None else shown_name(mail.message)
 
 
 class FullMailboxes:
@@ -118,7 +128,7 @@ def _add_thread(handlers: list[OpenHandlers], call: RunningCall, *, is_left: boo
         alike.count += 1
     else:
         number = format_id(call.message_id) if call.message_id else ""
-        handlers.append(OpenHandlers(what, number, call.age_ns, "a thread", stack=call.stack, is_left=is_left))
+        handlers.append(OpenHandlers(what, number, call.age_ns, A_THREAD, stack=call.stack, is_left=is_left))
 
 
 def _awaits(wait: Wait, *, has_begun: bool) -> tuple[str, str]:
@@ -130,8 +140,8 @@ def _awaits(wait: Wait, *, has_begun: bool) -> tuple[str, str]:
             if waiting is wait:
                 return f"capacity at {target.name}", target.name
     if isinstance(wait.operation, InThread) and not has_begun:
-        return "a free thread", ""
-    return awaited(wait) or "a result", ""
+        return A_FREE_THREAD, ""
+    return awaited(wait) or A_RESULT, ""
 
 
 def _text(task: Task) -> str:

@@ -26,7 +26,7 @@ from msgspec import Raw
 from zactor.actor import Actor
 from zactor.clocks.clock import Interval
 from zactor.debug.alone import IdleTap, OnLog, ReplayWorld, break_at, check_given
-from zactor.debug.outcome import Difference, Differs, Failures, ReplayOutcome, Stopped
+from zactor.debug.outcome import AN_INPUT, Difference, Differs, Failures, ReplayOutcome, Stopped
 from zactor.debug.shown import kind_of, place_of_function, same_value, text_of
 from zactor.debug.watch import UNCHANGED, ChangeWatch, InputSort, WatchedInput
 from zactor.debug.wording import is_reworded
@@ -125,7 +125,7 @@ class EntityReplay(EntityTap, IdleTap):
                 self._play(kind, stay)
             except (_NotKept, Needed) as problem:
                 unkept = unkept or str(problem)
-                difference = difference or self._difference(Differs("an input", "", ""))
+                difference = difference or self._difference(Differs(AN_INPUT, "", ""))
                 self._entity = None
             except Differs as problem:
                 difference = self._difference(problem)
@@ -269,11 +269,11 @@ class EntityReplay(EntityTap, IdleTap):
             raise _NotKept(f"the recording does not have the message {what} ({each.body.because})")
         handler = self._entity.cell.kind._wires.get(each.wire)
         if handler is None:
-            raise Differs("an input", what, "the class has no handler for this message")
+            raise Differs(AN_INPUT, what, "the class has no handler for this message")
         is_own = each.wire.startswith(BUILT_IN)  # the fields of zactor's messages only grow at their end
         if each.mark and not is_own and basic_mark(each.mark) != basic_mark(layout_of(handler.message).mark):
             raise Differs(
-                "an input",
+                AN_INPUT,
                 what,
                 "the fields of the message's class have changed since the recording; replay with the recorded code",
             )
@@ -282,7 +282,7 @@ class EntityReplay(EntityTap, IdleTap):
         try:
             message: Message[Any] = put_together(partial(read, handler.decode, handler.message), each.body, each.pieces)
         except Exception as problem:
-            raise Differs("an input", what, f"it cannot be decoded: {problem}") from None
+            raise Differs(AN_INPUT, what, f"it cannot be decoded: {problem}") from None
         return message
 
     def _look_at(self, message: Message[object], each: EntityInput) -> None:
