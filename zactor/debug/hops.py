@@ -170,10 +170,10 @@ def gather(
     wanted: Container[int] | None = None,
     clock: StampClock = wall_ns_of,
     seen: list[int] | None = None,
-) -> list[int]:
+) -> list[Hop]:
     """Add what one entry in the recording of `process` says about messages to `hops`.
 
-    `root` and `wanted` restrict the messages, unless None. Return the ids of the messages that may still wait in a
+    `root` and `wanted` restrict the messages, unless None. Return the messages that may still wait in a
     mailbox after this entry. The ids of all its messages and answers are appended to `seen`.
     """
 
@@ -189,7 +189,8 @@ def gather(
             if belongs(letter.id, letter.root):
                 _take_letter(hops, frame, letter, process if entry[KIND] == RECEIVED else "", clock)
                 if entry[KIND] == RECEIVED and not frame.names[letter.kind].startswith("$"):
-                    came.append(letter.id)
+                    copies = map(hops[letter.id].to, targets_of(frame.names[letter.target]))
+                    came += [hop for hop in copies if hop.handled_ns is None and not hop.lost]
     elif entry[KIND] == INPUT and entry[INPUT_TAG] == "timer" and len(entry[INPUT_VALUES]) >= TIMER_FIELDS:
         timer = named(TimerRow, entry[INPUT_VALUES])
         if belongs(timer.id, timer.root):
@@ -227,7 +228,7 @@ def gather(
                     hop.handled_ns = turn_time(entry, clock)
                 # A turn that is offered several messages may take fewer.
                 if entry[KIND] != MAIL or entry[MAIL_COUNT] > 1 or hop.handled_ns is None:
-                    came.append(hop.id)
+                    came.append(hop)
     return came
 
 

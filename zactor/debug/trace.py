@@ -308,24 +308,24 @@ class Traces:
         self.places = {}
         for (path, _), file in zip(self._heads, self._files(), strict=True):
             clock = wall_ns_of if self.trial is None else _true_clock(path, self.trial)
-            places: list[tuple[int, int]] = []  # the records in which messages of the root enter a mailbox
+            process = file.head[HEAD_PROCESS]
+            arrivals: dict[tuple[int, str], tuple[tuple[int, int], Hop]] = {}
             for place, entry in file.find(encode(root)):
                 seen: list[int] = []
-                came = gather(hops, entry, root, file.head[HEAD_PROCESS], wanted, clock, seen)
+                came = gather(hops, entry, root, process, wanted, clock, seen)
                 for number in seen:
                     self.places.setdefault(number, []).append((path, place))
-                if came and (not places or places[-1] != place):
-                    places.append(place)
+                for hop in came:
+                    arrivals.setdefault((hop.id, hop.target), (place, hop))
                 if wanted is None and len(hops) > MESSAGES_MAX:
                     return hops
-            waiting, has_ended = follow(file, places, hops, clock)
-            is_newest = file.head[HEAD_INCARNATION] == self.times.last_incarnation(file.head[HEAD_PROCESS])
-            for hop in waiting:
+            is_newest = file.head[HEAD_INCARNATION] == self.times.last_incarnation(process)
+            for hop, has_ended in follow(file, list(arrivals.values()), clock):
                 if not has_ended:
                     hop.remark = "it waited long in a mailbox, and was not followed further"
                 elif self.is_running and is_newest:
                     hop.remark = "not handled so far: it has reached the mailbox"
-                elif is_newest and file.head[HEAD_PROCESS] in self._in_flight:
+                elif is_newest and process in self._in_flight:
                     hop.remark = "in the mailbox when the run ended"
                 else:
                     hop.lost = hop.lost or "it was still waiting when the recording ended"

@@ -127,7 +127,7 @@ def _lacks_much(processes: RequestProcesses, request: TracedRequest) -> bool:
     """Return whether an earlier start of the reading may explain much more."""
     unknown_ns = sum(each.span_ns for each in request.reasons if _is_nameless(each.part))
     is_open = any(each.fate in ("waiting", "unknown", "crashed") and not each.is_inner for each in request.messages)
-    is_unseen = is_open and any(turns.began_too_late for turns in processes.read.values())
+    is_unseen = is_open and any(turns.unsure_until for turns in processes.read.values())
     if not any(turns.has_times for turns in processes.read.values()):
         return is_unseen
     return is_unseen or not request.is_exact or unknown_ns > max(DOUBT_NS, (request.end_ns - request.start_ns) // 5)

@@ -27,7 +27,7 @@ from zactor.recording.entities import HANDLED, OPENED, HandledRow
 from zactor.recording.extract import TIMER_FIELDS
 from zactor.recording.fields import AskRow, MailRow, RoutedRow, TimerRow, TurnStart, named
 from zactor.recording.file import EntrySearch
-from zactor.recording.mailbox import RecordedMailbox
+from zactor.recording.mailbox import DROPS_BACK, RecordedMailbox
 
 RECORDS_MAX = 200_000
 """The most records that are decoded of one recording. That takes some seconds."""
@@ -69,6 +69,7 @@ class SeenMessage(msgspec.Struct, eq=False):
     deadline_ns: int | None = None
     frame_ns: int | None = None  # when its frame came or left
     dropped_ns: int | None = None
+    is_dead_letter: bool = False  # else a dropped message was taken back or deferred
     began: TimedTurn | None = None
     ended: TimedTurn | None = None  # only for a handler that was suspended
     is_suspended: bool = False
@@ -152,10 +153,11 @@ class ProcessTurns:
         """The messages of which one is being handled. None between turns."""
         self.is_at_end = False
         """Whether all was read that the process has done."""
-        self.began_too_late = False
-        """Whether a turn has taken messages that came before the first record, and perhaps unknown ones with them."""
+        self.unsure_until: dict[str, tuple[int, int]] = {}
+        """By actor, the last record in which it took unknown messages, since their frames lie before `start`."""
         self._records = file.sound_after(start)
-        self._place = start
+        self.place = start
+        """The last record that was read."""
         self._records_left = RECORDS_MAX
         self._mailboxes: dict[str, RecordedMailbox[SeenMessage]] = {}
         self._commits: defaultdict[str, list[TimedTurn]] = defaultdict(list)
@@ -171,7 +173,7 @@ class ProcessTurns:
                 self.is_at_end = self.running is None or self.file.has_end_mark() or not self.has_times
                 self._records_left = 0
                 return
-            self._place, record = found
+            self.place, record = found
             try:
                 for entry in record or [[entries.ENDED]]:
                     self._take(entry)
@@ -180,7 +182,7 @@ class ProcessTurns:
 
     def read_to(self, place: tuple[int, int]) -> None:
         """Read on beyond the record at a place."""
-        self.read_while(lambda: self._place <= place)
+        self.read_while(lambda: self.place <= place)
 
     def sender_of(self, number: int) -> TimedTurn | None:
         """Return the turn that gave a message its id, if that turn was read."""
@@ -236,17 +238,26 @@ class ProcessTurns:
                 self._from_row(target, row)
             else:
                 self._note_sent(self._message_in(target, row))
-        elif kind == entries.DROPPED and len(fields) == 3:
-            first, actor, count = fields
-            mailbox = self._mailbox(actor)
-            for message in filter(None, mailbox.drop(first, count) if count else [mailbox.withdraw(first)]):
-                message.dropped_ns = self.now_ns
+        elif kind == entries.DROPPED:
+            self._drop(*fields)
         elif kind == entries.ENDED:
             self._records_left = 0
         elif self.turns:
             self._within(self.turns[-1], kind, fields)
         if (rows := whole_mailbox(entry)) is not None:
             self._mailbox(fields[0]).replace([self._from_row(fields[0], row) for row in rows])
+
+    def _drop(self, first: int, actor: str = "", count: int = 1) -> None:
+        for name in [actor] if actor else self._mailboxes:  # older recordings have only the id
+            mailbox = self._mailbox(name)
+            if count:
+                mailbox.drop(first, count)
+            else:
+                mailbox.withdraw(first)
+            for number in range(first, first + min(max(1, count), DROPS_BACK)):
+                if message := self.got.get((number, name)):
+                    message.dropped_ns = self.now_ns
+                    message.is_dead_letter = count > 0
 
     def _within(self, turn: TimedTurn, kind: int, fields: list[Any]) -> None:
         if kind == entries.HANDLER:
@@ -271,11 +282,13 @@ class ProcessTurns:
         if when is not None:
             self._begin_turn(self._hosts.get(actor, actor), TurnStart(*when))
         if not self.turns:
+            self.unsure_until[actor] = self.place
             return
         turn = self.turns[-1]
         if kind == entries.MAIL:
             self._begin(turn, self._mailbox(actor).offer(*fields))
-            self.began_too_late |= self._mailbox(actor).has_unread_batch
+            if self._mailbox(actor).has_unread_batch:
+                self.unsure_until[actor] = self.place
         elif kind == entries.SETTLED:
             waits = [self._settle(turn, row) for row in fields[0] if isinstance(row, int | list)]
             turn.inputs += waits
