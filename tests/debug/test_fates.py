@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.debug.planted import Plan, PlantedRun, Work, Worker
 from zactor.debug.crashes import Reports
 from zactor.debug.request.listing import failed_ones, requests_in
 from zactor.debug.request.reading import running_at_end
+from zactor.debug.request.sentences import note_of
+from zactor.debug.run import RunFolder
 from zactor.message import format_id
+from zactor.view.diagram import steps_of
 
 pytestmark = pytest.mark.costly
+
+
+def drawn_notes(run, traces):
+    whole = RunFolder(run.folder)
+    return [step.text for step in steps_of(whole, range(len(whole.messages)), traces) if step.sort == "note"]
 
 
 def fates(request):
@@ -32,7 +42,12 @@ def test_an_ask_has_one_fate_wherever_its_receiver_lives(tmp_path, process, step
     run = PlantedRun(tmp_path, {"a": "p", "b": process})
     number = run.work(Plan("a", calls=(Plan("b", step),)), seconds)
 
-    assert fates(run.read(number, run.traces(is_trial=True))) == expected
+    traces = run.traces(is_trial=True)
+    request = run.read(number, traces)
+
+    assert fates(request) == expected
+    unusual = [each for each in request.messages if each.fate not in ("answered", "refused")]
+    assert drawn_notes(run, traces) == [note_of(each) for each in unusual]
 
 
 @pytest.mark.parametrize("process", ["p", "q"])
@@ -83,7 +98,10 @@ def test_a_crash_is_that_of_the_running_handler_and_not_of_the_last_message(tmp_
         ("answered", ""),
     ]
     reports = Reports(run.folder, "zactor")
-    assert f"\nMessage\n  {format_id(deadly)} " in reports.write(reports.crashes()[0]).read_text()
+    report = reports.write(reports.crashes()[0]).read_text()
+    assert f"\nMessage\n  {format_id(deadly)} " in report
+    notes = [f"CRASHED: {note}" for _, note in found[:2]]
+    assert re.findall("CRASHED.*", report) == drawn_notes(run, run.traces()) == notes
 
 
 def test_a_process_that_dies_between_turns_blames_no_message(tmp_path):

@@ -24,9 +24,11 @@ import msgspec
 
 from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.formatting import Contents
-from zactor.debug.request.model import RunningHandler
-from zactor.debug.request.reading import running_at_end
+from zactor.debug.request.model import BAD_FATES, RunningHandler
+from zactor.debug.request.reading import read_fates, running_at_end
+from zactor.debug.request.sentences import note_of
 from zactor.debug.runlog import BOOKKEEPING, Event, events_with, own_events, stamp_of, time_ns
+from zactor.debug.trace import Traces
 from zactor.errors import UserError
 from zactor.message import encode, format_id, parse_id
 from zactor.recording.entities import HANDLED
@@ -146,8 +148,7 @@ class Reports:
             message = format_id(row.id)
             yield from _section(title, [self._line(scan, row)])
             yield from _section("Its causes, the nearest first", list(islice(self._causes(scan, row), CAUSES_MAX)))
-            lines = [f"{(each.handled - row.handled) / 1e6:12.3f} ms  {self._line(scan, each)}" for each in inputs]
-            yield from _section("Last inputs", lines[::-1])
+            yield from _section("Last inputs", list(self._input_lines(scan, inputs, row.handled)))
         yield from _section("Log of the node and its neighbours", self._log(crash, self._neighbours(actor, senders)))
         yield from _section("Versions", list(_versions(scan)))
         stop = ["--stop-at", str(message)] if inputs else []
@@ -155,6 +156,16 @@ class Reports:
         yield from _section(
             "Replay", [f"{self._command} {shlex.join(words)}" if scan else "no recording has this crash"]
         )
+
+    def _input_lines(self, scan: RecordingScan, inputs: list[MessageRow], zero_ns: int) -> Iterator[str]:
+        """Yield the inputs, oldest first. The fate of one that has ended badly follows on a line of its own."""
+        fates = {}
+        with contextlib.suppress(UserError):  # the recording has just been put aside
+            fates = read_fates(Traces([scan.path]), {row.id for row in inputs})
+        for row in reversed(inputs):
+            yield f"{(row.handled - zero_ns) / 1e6:12.3f} ms  {self._line(scan, row)}"
+            if (traced := fates.get((row.id, scan.names[row.target]))) and traced.fate in BAD_FATES:
+                yield f"{'':19}{note_of(traced)}"
 
     def _running(self, scan: RecordingScan) -> _Running:
         """Describe the handler in which a process has died. That need not be the handler of its last message."""

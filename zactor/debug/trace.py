@@ -21,7 +21,7 @@ import contextlib
 import functools
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Collection, Container, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -280,11 +280,11 @@ class Traces:
         6. `place_stored` corrects `cause` for stored timers and messages. It reads `attempts`.
         7. `_attach` fills `effects`, so each `cause` must be final by then.
         """
-        hops = self._gathered(root, None)
+        hops = self._gathered([encode(root)], root, None)
         self.left_out = 0
         if len(hops) > MESSAGES_MAX:
             wanted, oldest, earlier = self._around(root, number or root)
-            hops = self._gathered(root, wanted)
+            hops = self._gathered([encode(root)], root, wanted)
             if oldest in hops:
                 hops[oldest].earlier = earlier
         self._lost(hops, root)  # before `join_attempts`: the logs name each attempt by its own id
@@ -299,10 +299,26 @@ class Traces:
         _attach(hops, root, self.known_as.get(number, number) or root)
         return hops
 
-    def _gathered(self, root: int, wanted: Container[int] | None) -> dict[int, Hop]:
+    def hops_of(self, numbers: set[int]) -> dict[int, Hop]:
+        """Return some messages of any roots by id, without their effects. Attempts are joined, as in `tree`."""
+        hops = self._gathered({encode(number)[:-1] for number in numbers}, None, numbers)
+        wanted = numbers | {hop.cause for hop in hops.values() if hop.place is not None}
+        if missing := wanted - {hop.id for hop in hops.values() if hop.came}:  # a run has only its first id
+            needles = {encode(hop.root) for hop in hops.values() if hop.id in missing}
+            needles |= {encode(number)[:-1] for number in wanted}
+            needles |= {each for number in numbers - hops.keys() for each in list(_needles_around(number))[-2:]}
+            hops = self._gathered(needles, None, wanted)
+        self._lost(hops, None)
+        self.known_as = join_attempts(hops)
+        for hop in with_copies(hops):
+            hop.explain_error()
+        return hops
+
+    def _gathered(self, needles: Collection[bytes], root: int | None, wanted: Container[int] | None) -> dict[int, Hop]:
         """Join all recordings into one hop for each message of a root, and find when each was handled and answered.
 
-        Take only the `wanted` ids. Without `wanted`, stop as soon as there are more than `MESSAGES_MAX` hops.
+        Read only the records with one of `needles`, and take only the `wanted` ids. Without `wanted`, stop as soon as
+        there are more than `MESSAGES_MAX` hops.
         """
         hops: dict[int, Hop] = {}  # shared by all files, so that both processes of a message fill the same hop
         self.places = {}
@@ -310,7 +326,7 @@ class Traces:
             clock = wall_ns_of if self.trial is None else _true_clock(path, self.trial)
             process = file.head[HEAD_PROCESS]
             arrivals: dict[tuple[int, str], tuple[tuple[int, int], Hop]] = {}
-            for place, entry in file.find(encode(root)):
+            for place, entry in file.find(*needles):
                 seen: list[int] = []
                 came = gather(hops, entry, root, process, wanted, clock, seen)
                 for number in seen:
@@ -366,20 +382,26 @@ class Traces:
         self.left_out = len(causes.keys() - found)
         return found, oldest, earlier
 
-    def _lost(self, hops: dict[int, Hop], root: int) -> None:
+    def _lost(self, hops: dict[int, Hop], root: int | None) -> None:
         """Mark the messages that the logs report as lost, failed or refused, and those that left but never arrived.
 
         The logs go first: a reason from a log replaces that of `_gathered`, and `_mark_missing` gets only hops without
         a reason. The rule for `is_kept` goes last, since it clears the `lost` and `failure` that the others have set.
+        With a `root`, its dead letters that are in no recording become hops, too.
         """
+        needle = '"event":"dead_letter"' if root is None else f'"root":"{format_id(root)}"'
         for path in sorted(self.folder.glob("*.jsonl")):
             content = path.read_bytes()
-            for event in events_with(content, f'"root":"{format_id(root)}"'.encode()):
+            for event in events_with(content, needle.encode()):
                 if own_name(event) != "dead_letter" or "target" not in event:
                     continue  # a user's event of the same name
                 number = parse_id(event["id"])
-                cause = parse_id(event["cause"]) if event["cause"] else 0
-                hop = hop_of(hops, number, cause, root, event["message"], event["sender"], event["target"])
+                if root is None and number not in hops:
+                    continue
+                cause = parse_id(event["cause"]) if event.get("cause") else 0
+                hop = hop_of(
+                    hops, number, cause, root or hops[number].root, event["message"], event["sender"], event["target"]
+                )
                 hop.lost = event["reason"]
                 at_ns = time_ns(event) if self.trial is None else self.trial.wall_ns + event[TRUE_NS]
                 hop.sent_ns = hop.sent_ns or at_ns

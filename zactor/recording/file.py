@@ -19,13 +19,14 @@ from __future__ import annotations
 import bisect
 import contextlib
 import fcntl
+import heapq
 import mmap
 import os
 import re
 import struct
 from array import array
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, groupby
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
@@ -640,15 +641,19 @@ class EntrySearch:
         self.path = path
         self._starts: dict[int, list[int]] = {}
 
-    def find(self, needle: bytes) -> Iterator[tuple[tuple[int, int], Payload]]:
-        """Yield the entries of all records that contain `needle`, oldest first, each with its record's place."""
+    def find(self, *needles: bytes) -> Iterator[tuple[tuple[int, int], Payload]]:
+        """Yield the entries of all records that contain a needle, oldest first, each with its record's place."""
+        for place, _ in groupby(heapq.merge(*map(self._places_with, needles))):
+            yield from self._read(*place)
+
+    def _places_with(self, needle: bytes) -> Iterator[tuple[int, int]]:
         for number, segment in enumerate(self._segments):
             end = segment.end
             at = self._content.find(needle, segment.offset, end)
             while at >= 0:
                 index, at_end = self._record_at(number, at)
                 if index >= 0:
-                    yield from self._read(number, index)
+                    yield number, index
                 at = self._content.find(needle, at_end, end)
 
     def find_back(self, needle: bytes) -> Iterator[Iterator[tuple[tuple[int, int], Payload]]]:

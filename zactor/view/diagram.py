@@ -11,11 +11,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from zactor.debug.messages import REFUSED
+from zactor.debug.request.model import BAD_FATES
+from zactor.debug.request.reading import read_fates
+from zactor.debug.request.sentences import mark_of, note_of
 from zactor.debug.run import PROGRAMS, RunFolder
-from zactor.debug.trace import CAUSES_MAX
+from zactor.debug.trace import CAUSES_MAX, Traces
 from zactor.message import format_id
-from zactor.recording.scan import LOST, TIMER
+from zactor.recording.scan import TIMER
 from zactor.values.phrases import shortened
 from zactor.values.text import harmless
 
@@ -60,26 +62,32 @@ def related(run: RunFolder, rows: list[int]) -> list[int]:
     return list(found)
 
 
-def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
-    """Return the diagram's steps for these messages: sends, answers, failures, and roles and faults that began."""
+def steps_of(run: RunFolder, rows: Iterable[int], traces: Traces | None = None) -> list[DiagramStep]:
+    """Return the diagram's steps for these messages: sends, answers, fates, and roles and faults that began.
+
+    Give `traces` for a run that goes on, so that an unhandled message does not count as lost.
+    """
     messages = run.messages
+    rows = sorted(rows)
+    traces = traces or Traces(list(run.folder.glob("*.rec")), trial=None if run.note.seed is None else run.note)
+    fates = read_fates(traces, set(messages.id[rows].tolist()))
     steps = []
-
-    def add(at_ns: int, sort: str, ends: list[str], text: str, number: str = "", *, is_bad: bool = False) -> None:
-        steps.append(step_at(run, at_ns, sort, ends, text)._replace(id=number, is_bad=is_bad))
-
-    for row in sorted(rows):
+    for row in rows:
+        number = messages.id.item(row)
         ends = [messages.names[column[row]] for column in (messages.sender, messages.target)]
-        flags = messages.flags.item(row)
+        traced = fates.get((number, ends[1])) or fates.get((number, run.lane(messages.target.item(row))))
+        fate = traced.fate if traced else "unknown"
+        is_bad = fate in BAD_FATES
         sent_ns = messages.sent.item(row)
-        ending = run.ending(row)
-        text = f"timer {messages.text(row)}" if flags & TIMER else messages.text(row)
-        sort = "lost" if flags & LOST else "message"
-        add(sent_ns, sort, ends, text, format_id(messages.id.item(row)), is_bad=bool(ending))
-        if ending:
-            add(messages.handled.item(row) or sent_ns, "note", ends[1:] * 2, ending, is_bad=True)
+        answered_ns = messages.answered.item(row)
+        text = f"timer {messages.text(row)}" if messages.flags.item(row) & TIMER else messages.text(row)
+        step = step_at(run, sent_ns, "lost" if fate == "lost" else "message", ends, text)
+        steps.append(step._replace(id=format_id(number), is_bad=is_bad))
+        if traced and (is_bad or (mark_of(traced) and not answered_ns)):  # else the answer says it all
+            at_ns = answered_ns or messages.handled.item(row) or sent_ns
+            steps.append(step_at(run, at_ns, "note", ends[1:] * 2, note_of(traced))._replace(is_bad=is_bad))
         if (answer := messages.answer(row)) is not None:
-            add(messages.answered.item(row), "answer", ends[::-1], answer, is_bad=bool(flags & REFUSED))
+            steps.append(step_at(run, answered_ns, "answer", ends[::-1], answer)._replace(is_bad=is_bad))
     return with_spans(run, steps)
 
 

@@ -111,6 +111,6 @@ def diagram(
         )
     if len(rows) > MESSAGES_MAX:
         say(f"only the {which} {MESSAGES_MAX} messages are drawn; choose with --since, --until or -n")
-    steps = steps_of(whole, rows[:MESSAGES_MAX])
+    steps = steps_of(whole, rows[:MESSAGES_MAX], traces_of(home, where))
     drawn = as_text(steps, columns) if is_fitted else FORMATS[form](steps)
     write_pieces((f"{line}\n".encode() for line in drawn), output)

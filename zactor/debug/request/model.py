@@ -3,6 +3,7 @@
 | question | function | result |
 | --- | --- | --- |
 | What happened to this message, and where did its time go? | `reading.read_request` | `TracedRequest` |
+| How have these messages of any requests ended? | `reading.read_fates` | `TracedMessage` |
 | How is that said? | `sentences.outcome_of`, `reason_text`, `note_of` | texts |
 | Which rows fit a screen? | `folding.folded` | `Waterfall` |
 | Which requests does a run have? | `listing.requests_in`, `kinds_of` | `ListedRequest`, `RequestKind` |

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import groupby
 from pathlib import Path
 
 from zactor.debug.formatting import Contents
-from zactor.debug.hops import Hop
+from zactor.debug.hops import Hop, with_copies
 from zactor.debug.request.delays import DOUBT_NS
 from zactor.debug.request.fates import receiver_of, traced_message
 from zactor.debug.request.model import DelayReason, PathPart, RunningHandler, TracedMessage, TracedRequest
@@ -58,6 +59,23 @@ def read_request(traces: Traces, root: int, number: int) -> TracedRequest:
         near = own
     request.events = _events(traces, root, messages)
     return request
+
+
+def read_fates(traces: Traces, numbers: set[int]) -> dict[tuple[int, str], TracedMessage]:
+    """Return messages of any requests with their fates, by id and target. A last attempt stands for its message."""
+    hops = sorted((hop for hop in with_copies(traces.hops_of(numbers)) if hop.wire), key=_second_of)
+    found = {}
+    for _, group in groupby(hops, _second_of):  # the turns between messages that lie far apart are not read
+        near = list(group)
+        for back in RECORDS_BACK:
+            processes = RequestProcesses(traces, near, back, {})
+            messages = [traced_message(processes, hop, 0) for hop in near]
+            if not _may_have_missed_turns(processes, messages):
+                break
+        for message in messages:
+            last = (message.hop, *message.hop.tries)[-1]
+            found[last.id, last.target] = message
+    return found
 
 
 def running_at_end(recording: Path, contents: Contents) -> RunningHandler | None:
@@ -123,11 +141,20 @@ def _without_later_chatter(contents: Contents, hops: list[Hop]) -> list[Hop]:
     return [hop for hop in hops if (hop.handled_ns or 0) <= until_ns]
 
 
+def _second_of(hop: Hop) -> int:
+    return (hop.sent_ns or hop.handled_ns or 0) // 10**9
+
+
+def _may_have_missed_turns(processes: RequestProcesses, messages: list[TracedMessage]) -> bool:
+    """Return whether a message may seem unhandled only because the reading has begun too late."""
+    is_open = any(each.fate in ("waiting", "unknown", "crashed") and not each.is_inner for each in messages)
+    return is_open and any(turns.unsure_until for turns in processes.read.values())
+
+
 def _lacks_much(processes: RequestProcesses, request: TracedRequest) -> bool:
     """Return whether an earlier start of the reading may explain much more."""
     unknown_ns = sum(each.span_ns for each in request.reasons if _is_nameless(each.part))
-    is_open = any(each.fate in ("waiting", "unknown", "crashed") and not each.is_inner for each in request.messages)
-    is_unseen = is_open and any(turns.unsure_until for turns in processes.read.values())
+    is_unseen = _may_have_missed_turns(processes, request.messages)
     if not any(turns.has_times for turns in processes.read.values()):
         return is_unseen
     return is_unseen or not request.is_exact or unknown_ns > max(DOUBT_NS, (request.end_ns - request.start_ns) // 5)
