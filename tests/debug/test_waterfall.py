@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.debug.planted import Plan, PlantedRun, Worker
+from zactor.cli.commands.trace import trace
 from zactor.cli.request_diagram import steps_of_request
 from zactor.cli.waterfall import WaterfallText
 from zactor.debug.request.folding import folded, unfolded
@@ -67,3 +70,20 @@ def test_the_sibling_behind_which_the_path_has_waited_keeps_its_row(tmp_path):
 
     assert request.reasons[0].part.sort == "mailbox"
     assert request.reasons[0].part.message.id in [row.message.hop.id for row in folded(request).rows]
+
+
+def test_a_counted_row_shows_only_what_its_messages_share(tmp_path):
+    run, different = fan_out(tmp_path, [""] * 10)
+    same = run.read(run.work(Plan("a", calls=(Plan("w0"),) * 10)))
+
+    assert re.search(r"x Work\(\.\.\.\) = 7 .* w\* ", "\n".join(lines_of(run, different)))
+    assert re.search(r"x Work\(plan=.* w0 ", "\n".join(lines_of(run, same)))
+
+
+def test_the_list_of_requests_fits_columns_in_a_pipe(tmp_path, monkeypatch, capsys):
+    fan_out(tmp_path, [""])
+    monkeypatch.setenv("COLUMNS", "50")
+
+    trace(run=str(tmp_path))
+
+    assert max(map(len, capsys.readouterr().out.splitlines())) <= 50

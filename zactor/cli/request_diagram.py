@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from zactor.debug.request.folding import shared_answer, shared_text
 from zactor.debug.request.model import BAD_FATES, Waterfall
 from zactor.debug.request.sentences import note_of
 from zactor.debug.run import RunFolder
@@ -26,11 +27,12 @@ def steps_of_request(run: RunFolder, waterfall: Waterfall) -> list[DiagramStep]:
         ends = [hop.sender, hop.target]
         text = run.messages.contents.text(hop.wire + hop.mark, hop.encoded_body(), ends[::-1])
         text = f"timer {text}" if hop.is_timer else text
-        text = f"{row.times:,} x {text}" if row.times > 1 else text
+        text = f"{row.times:,} x {shared_text(row, text)}" if row.times > 1 else text
         sort = "lost" if message.fate == "lost" else "message"
         steps.append(step_at(run, at_ns, sort, ends, text)._replace(id=format_id(hop.id)))
         if message.answer is not None or (message.error and message.fate in ("answered", "refused")):
-            endings.append((row.depth, step_at(run, end_ns, "answer", ends[::-1], message.answer or note_of(message))))
+            answer = shared_answer(row) or note_of(message)
+            endings.append((row.depth, step_at(run, end_ns, "answer", ends[::-1], answer)))
         elif note := note_of(message):
             step = step_at(run, end_ns, "note", ends[1:] * 2, note)
             endings.append((row.depth, step._replace(is_bad=message.fate in BAD_FATES)))

@@ -13,9 +13,8 @@ from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.envelopes import form_of
 from zactor.debug.event_text import LEVEL_STYLES, node_of, text_of
 from zactor.debug.formatting import Contents
-from zactor.debug.hops import Hop
 from zactor.debug.request.fates import TIMEOUTS
-from zactor.debug.request.folding import span_of
+from zactor.debug.request.folding import shared_answer, shared_node, shared_text, span_of
 from zactor.debug.request.model import (
     BAD_FATES,
     OPEN_FATES,
@@ -137,7 +136,7 @@ class WaterfallText:
                 yield from self._wrapped(lead + reason_text(reason, min(60, room + len(name) + 5)), "      ")
 
     def _table(self, rows: list[WaterfallRow], began: str) -> Iterator[str]:
-        ways = [one_line(self._way(row.message.hop)) for row in rows]
+        ways = [one_line(self._way(row)) for row in rows]
         way_width = max(len("NODE"), *map(_width, ways))
         is_fitted = not self._is_whole or terminal.width() is not None
         if is_fitted:
@@ -183,9 +182,10 @@ class WaterfallText:
         is_plain = not message.note or message.error in ROUTINE_ERRORS or message is self._request.subject
         return is_plain and bool(mark_of(message)) and not self._is_whole
 
-    def _way(self, hop: Hop) -> str:
+    def _way(self, row: WaterfallRow) -> str:
+        hop = row.message.hop
         if not (self._is_whole and hop.wire):
-            return hop.target
+            return shared_node(row)
         if hop.is_timer:
             return f"{hop.target}, {form_of(hop.wire).origin or 'a timer'}"
         return f"{hop.sender or 'nobody'} -> {hop.target}"
@@ -207,11 +207,9 @@ class WaterfallText:
         if hop.is_timer and not self._is_whole and not form_of(hop.wire).origin:
             lead += "timer "
         text = message_text(hop, self._contents, BODY_LENGTH_MAX)
-        answer = (
-            ""
-            if message.answer in (None, "null")
-            else f" = {one_line(cut_after(str(message.answer), BODY_LENGTH_MAX))}"
-        )
+        text = text if self._is_whole else shared_text(row, text)
+        value = shared_answer(row)
+        answer = "" if value in (None, "null") else f" = {one_line(cut_after(str(value), BODY_LENGTH_MAX))}"
         mark = f" {mark_of(message)}" if self._has_short_note(message) else ""
         if room is not None:
             room -= len(lead) + len(mark)

@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal, TypeAlias
 import msgspec
 import typer
 
+from zactor.cli import terminal
 from zactor.cli.commands.logs import WhereOption
 from zactor.cli.commands.runs import home_and_run, nodes_of, recordings_of, running_home
 from zactor.cli.common import (
@@ -20,7 +21,6 @@ from zactor.cli.common import (
     TopologyOption,
     clock_of,
     print_json,
-    print_table,
     say,
 )
 from zactor.cli.gaps import RAW_OUTPUT, moment, say_starts
@@ -48,7 +48,7 @@ from zactor.message import format_id, parse_id
 from zactor.recording.file import is_being_written
 from zactor.tracing.w3c import trace_id_in
 from zactor.values.terminal_guard import unguarded
-from zactor.values.text import did_you_mean, word
+from zactor.values.text import did_you_mean, one_line, word
 
 app = typer.Typer()
 
@@ -187,8 +187,9 @@ def _list_kinds(traces: Traces, form: _Form) -> None:
     for kind in kinds:
         spans = map(span_text, (kind.median_ns, kind.p99_ns, kind.slowest.span_ns))
         counts = (f"{count:,}" for count in (kind.count, kind.failed, kind.unanswered))
-        rows.append((kind.name, kind.node, *counts, *spans, format_id(kind.slowest.id)))
-    print_table(("REQUEST", "NODE", "COUNT", "FAILED", "OPEN", "MEDIAN", "P99", "SLOWEST", "ID"), rows)
+        rows.append((one_line(kind.name), one_line(kind.node), *counts, *spans, format_id(kind.slowest.id)))
+    head = ("REQUEST", "NODE", "COUNT", "FAILED", "OPEN", "MEDIAN", "P99", "SLOWEST", "ID")
+    unguarded(sys.stdout).writelines(f"{line}\n" for line in terminal.fitted(head, rows, screen_columns()))
 
 
 def _chosen(traces: Traces, name: str, conditions: list[WhereCondition], *, slowest: bool, failed: bool) -> int:

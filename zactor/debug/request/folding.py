@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from os.path import commonprefix
 
 from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.request.delays import DOUBT_NS
 from zactor.debug.request.model import BAD_FATES, FoldSort, TracedMessage, TracedRequest, Waterfall, WaterfallRow
 from zactor.debug.request.reading import parents_of
+from zactor.debug.request.sentences import call_cut, main_reasons, notable_ns
 from zactor.debug.trace import rows_of
 
 ALIKE_MIN = 8
@@ -50,9 +52,31 @@ def unfolded(request: TracedRequest) -> Waterfall:
 def span_of(row: WaterfallRow) -> int | None:
     """Return how long a row's message took, together with the alike ones that it counts. None means unknown."""
     message = row.message
-    alike = [message, *(each for each in row.folded if row.times > 1 and each.hop.wire == message.hop.wire)]
+    alike = _counted_by(row)
     times_ns = [time_ns for each in alike for time_ns in (each.start_ns, each.end_ns) if time_ns is not None]
     return None if message.end_ns is None else max(times_ns) - min(times_ns)
+
+
+def shared_text(row: WaterfallRow, text: str) -> str:
+    """Return the `text` of a row's message. It loses its fields unless all that the row counts are known to match."""
+    bodies = [each.hop.encoded_body() for each in _counted_by(row)]
+    return text if len(bodies) >= row.times and len(set(bodies)) == 1 else call_cut(text, 0)
+
+
+def shared_answer(row: WaterfallRow) -> str | None:
+    """Return the answer of all messages that a row counts, or `...` if their answers differ."""
+    return row.message.answer if len({each.answer for each in _counted_by(row)}) == 1 else "..."
+
+
+def shared_node(row: WaterfallRow) -> str:
+    """Return the target of all messages that a row counts, or a pattern such as `clerk/*`."""
+    nodes = sorted({each.hop.target for each in _counted_by(row)})
+    return nodes[0] if len(nodes) == 1 else f"{commonprefix(nodes)}*"
+
+
+def _counted_by(row: WaterfallRow) -> list[TracedMessage]:
+    others = row.folded if row.times > 1 else []
+    return [row.message, *(each for each in others if _likeness(each) == _likeness(row.message))]
 
 
 class _Folds:
@@ -66,7 +90,7 @@ class _Folds:
         self._hidden: dict[int, FoldSort] = {}
         self._stand_ins: dict[int, int] = {}  # the sibling that is shown in the place of a branch
         self._times: Counter[int] = Counter()
-        large_ns = max(DOUBT_NS, (request.end_ns - request.start_ns) // 4)
+        large_ns = notable_ns(request)
         self._failures: dict[tuple[str, ...], int] = {}
         for index, each in enumerate(messages):
             if each.fate in BAD_FATES:
@@ -76,6 +100,10 @@ class _Folds:
         named = (each.part.message for each in request.reasons if each.count == 1 and each.span_ns >= large_ns)
         culprits = {(each.id, each.node) for each in named if each}  # the path may have waited behind a sibling
         self._large |= {index for index, each in enumerate(messages) if (each.hop.id, each.hop.target) in culprits}
+        named_rows = {
+            each.part.row for each in main_reasons(request) if each.part.end_ns - each.part.start_ns > DOUBT_NS
+        }
+        self._large |= {index for index, each in enumerate(messages) if each.path_ns and each.hop.id in named_rows}
         self._needed = self._asked | self._large | set(self._failures.values())
         self._leads_to_needed = set(self._needed)
         for index in reversed(range(len(messages))):

@@ -123,9 +123,14 @@ def trouble_text(trouble: TracedMessage) -> str:
     return f"{short_name(trouble.hop.wire)} at {trouble.hop.target}{place} {note_of(trouble)}"
 
 
+def notable_ns(request: TracedRequest) -> int:
+    """Return the least time of the critical path that gets a sentence, and keeps its message from being folded."""
+    return max(DOUBT_NS, (request.end_ns - request.start_ns) // 6)
+
+
 def main_reasons(request: TracedRequest) -> list[DelayReason]:
     """Return the largest reason, and the next ones if they matter."""
-    least_ns = max(DOUBT_NS, (request.end_ns - request.start_ns) // 6)
+    least_ns = notable_ns(request)
     return request.reasons[:1] + [each for each in request.reasons[1:REASONS_MAX] if each.span_ns >= least_ns]
 
 
