@@ -226,3 +226,17 @@ def test_an_attempt_brings_its_request_but_not_the_ticks_of_the_balancer(tmp_pat
 
     assert any(each.hop.is_timer for each in whole.messages)
     assert [each.hop.id for each in request.messages] == [root, attempt]
+
+
+@pytest.mark.parametrize(
+    ("step", "own_handler", "has_run", "sort"),
+    [("code", None, False, "unknown"), ("code", True, True, "code"), ("thread", False, False, "stalled")],
+)
+def test_a_pause_is_not_put_down_to_the_work_that_it_interrupts(tmp_path, step, own_handler, has_run, sort):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"})
+    before, during, elsewhere, after = (run.work(Plan(node, step)) for node in "aaba")
+    for number in (during, elsewhere):
+        stall = {"hlc": run.read(number).end_ns, "still_ms": 1000, "own_handler": own_handler, "has_run": has_run}
+        run.virtual.logs.append(("info", "a", "process_stood_still", stall | {"process": "p"}))
+
+    assert [culprit(run.read(each))[0] for each in (before, during, elsewhere, after)] == [step, sort, step, step]

@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.kernel.cell import Cell, Mail
@@ -32,6 +33,9 @@ MEMBER_STILL_S = 0.25
 EDGE_S = 0.1
 """A look so close to the end of a stall may have come after that stall."""
 
+LOOKS_MAX = 1000
+"""The most looks that are remembered."""
+
 
 class _SlowTurn(NamedTuple):
     actor: str
@@ -49,7 +53,7 @@ class StallWatch:
         self._due_s = time.monotonic() + LOOK_S
         self._cpu_s = time.process_time()  # at the last beat
         self._logged_s = time.monotonic()  # the end of the last logged stall
-        self._looks_s: deque[float] = deque(maxlen=3)
+        self._looks_s: deque[float] = deque(maxlen=LOOKS_MAX)
         self._slow: _SlowTurn | None = None
         self._stack: list[str] | None = None  # as logged for the present stall
         self._is_closed = False
@@ -82,11 +86,11 @@ class StallWatch:
         if still_s < self._still_s:
             return
         self._logged_s = now_s
-        has_looked = any(now_s - still_s < each < now_s - EDGE_S for each in self._looks_s.copy())
-        has_run = has_looked or time.process_time() - self._cpu_s > max(LOOK_S, still_s / 4)
+        has_computed = time.process_time() - self._cpu_s > max(LOOK_S, still_s / 2)
+        has_run = has_computed or self._has_witnessed(now_s - still_s, now_s)
         slow = self._slow
         node = ""
-        fields: dict[str, Any] = {"still_ms": round(still_s * 1000), "own_handler": False}
+        fields: dict[str, Any] = {"still_ms": round(still_s * 1000), "own_handler": False, "has_run": has_run}
         if slow is not None and slow.end_s > now_s - still_s and slow.busy_s > still_s / 2:
             node = slow.actor
             fields["own_handler"] = True if has_run else None
@@ -105,6 +109,13 @@ class StallWatch:
         self._stack = None
         level = "info" if node or still_s < STILL_S else "warning"  # `slow_handler` warns of a handler
         self._world.log(level, node, "process_stood_still", fields)
+
+    def _has_witnessed(self, start_s: float, end_s: float) -> bool:
+        """Return whether the thread has looked during a stall, and was not held up itself for a third of that time."""
+        looks_s = [each for each in self._looks_s.copy() if start_s < each < end_s - EDGE_S]
+        first_s = [start_s] if len(looks_s) < LOOKS_MAX - 1 else []
+        gaps_s = (later - earlier for earlier, later in pairwise([*first_s, *looks_s, end_s]))
+        return bool(looks_s) and sum(each for each in gaps_s if each > STILL_S) < (end_s - start_s) / 3
 
     def _watch(self) -> None:
         counter = GilCounter()

@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from msgspec.structs import replace
+
 from zactor.debug.request.model import PartSort, PathPart
 from zactor.debug.request.processes import Located, RequestProcesses
 from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage, SeenWait, TimedTurn
@@ -50,11 +52,22 @@ class PathParts:
         detail: str = "",
         line: str = "",
     ) -> None:
-        """Explain the time since `since_ns`."""
+        """Explain the time since `since_ns`. While the process of `node` was paused, no work gets the blame."""
+        if since_ns >= self.now_ns:
+            return
+        named = self._processes.named(message) if message is not None and message.kind else None
+        is_unread = named is None and message is not None and not (message.is_suspended and not message.id)
+        part = PathPart(sort, 0, 0, self.row, node, named, detail, line, is_unread)
+        may_hide_pause = self.now_ns - since_ns > DOUBT_NS and sort not in ("sleep", "stalled", "unknown")
+        for pause in sorted(self._processes.pauses_at(node), reverse=True) if may_hide_pause else ():
+            if pause.end_ns > since_ns:
+                self._append(part, pause.end_ns)
+                self._append(_paused(part, is_in_turn=pause.is_in_turn), max(since_ns, pause.start_ns))
+        self._append(part, since_ns)
+
+    def _append(self, part: PathPart, since_ns: int) -> None:
         if since_ns < self.now_ns:
-            named = self._processes.named(message) if message is not None and message.kind else None
-            is_unread = named is None and message is not None and not (message.is_suspended and not message.id)
-            self.parts.append(PathPart(sort, since_ns, self.now_ns, self.row, node, named, detail, line, is_unread))
+            self.parts.append(replace(part, start_ns=since_ns, end_ns=self.now_ns))
             self.now_ns = since_ns
 
     @contextmanager
@@ -211,6 +224,16 @@ class PathParts:
         else:
             message = message or SeenMessage(0)
             self.add(since_ns, sort, node, message, "" if message.kind else f"behind work of {span.actor}")
+
+
+def _paused(part: PathPart, *, is_in_turn: bool) -> PathPart:
+    """Return the part that stands in the place of another while its process was not seen to run."""
+    if not is_in_turn:
+        return PathPart("stalled", 0, 0, part.row, part.node)
+    handler = "a handler"
+    if part.message is not None and part.sort in ("code", "mailbox", "busy"):
+        handler = f"{part.message.name} ({part.message.place})" if part.message.place else part.message.name
+    return PathPart("unknown", 0, 0, part.row, part.node, None, f"its process was paused, or {handler} held the GIL")
 
 
 def _taken_by(turn: TimedTurn) -> list[SeenMessage]:

@@ -19,7 +19,7 @@ from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop, encoded_body, wall_ns_of
 from zactor.debug.request.model import NamedMessage
 from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage
-from zactor.debug.runlog import own_events, time_ns
+from zactor.debug.runlog import Event, own_events, time_ns
 from zactor.debug.trace import Traces
 from zactor.kernel.formats.timeline import IN_HANDLER
 from zactor.message import encode
@@ -36,6 +36,12 @@ ROUNDING_NS = 2_000_000
 JUMP_NS = 60 * 10**9
 """Monotonic clocks that differ by more are not the same clock: the host has restarted, or the process has moved."""
 
+PAUSE_MS_MIN = 1000
+"""Only in so long a stall does a thread of the process surely look, unless it cannot run: see `live/stalls.py`."""
+
+UNWITNESSED_NS = 3 * 10**9
+"""After so long a turn, that thread has logged `process_blocked`, unless it cannot run."""
+
 
 class Located(NamedTuple):
     """A message in the process that has seen it."""
@@ -50,6 +56,14 @@ class ProcessEnd(NamedTuple):
     at_ns: int
     is_running: bool = False
     crash: str = ""
+
+
+class ProcessPause(NamedTuple):
+    """A time in which a process was not seen to run. `is_in_turn` means that a handler may have held the GIL."""
+
+    start_ns: int
+    end_ns: int
+    is_in_turn: bool
 
 
 def named_message(contents: Contents, message: SeenMessage) -> NamedMessage:
@@ -81,6 +95,7 @@ class RequestProcesses:
         self.read: dict[Path, ProcessTurns] = {}
         self.end_of = functools.cache(self._end_of)
         self.named = functools.cache(functools.partial(named_message, traces.contents))
+        self._logged = functools.cache(self._read_events)
         self._back = back
         self._offsets: dict[str, int] = {}
         self._compared: set[str] = set()  # the hosts whose clocks are known to fit
@@ -194,7 +209,28 @@ class RequestProcesses:
                 break
         return None
 
-    # --- the ends of processes
+    # --- the pauses and ends of processes
+    def pauses_at(self, actor: str) -> Iterator[ProcessPause]:
+        """Yield the pauses of an actor's process. A recording cannot tell them from work, so the log does."""
+        process = self.traces.process_of(actor)
+        for turns in self.read.values():
+            if turns.process != process or not (turns.turns and turns.has_times) or self.traces.trial is not None:
+                continue
+            last = turns.turns[-1]
+            ahead_ns = wall_ns_of(last.when.stamp) - last.at_ns
+            for event in self._logged("process_stood_still", process):
+                if event.get("has_run") is False and event["still_ms"] >= PAUSE_MS_MIN:
+                    end_ns = time_ns(event) - ahead_ns
+                    yield ProcessPause(end_ns - event["still_ms"] * 10**6, end_ns, event["own_handler"] is None)
+            if turns.running is not None and last.end_ns - turns.now_ns > UNWITNESSED_NS:
+                witnessed = (time_ns(event) - ahead_ns for event in self._logged("process_blocked", process))
+                if max(witnessed, default=0) < last.at_ns - ROUNDING_NS:
+                    yield ProcessPause(turns.now_ns, last.end_ns, True)
+
+    def _read_events(self, name: str, process: str) -> list[Event]:
+        events = (event for path in self.traces.folder.glob("*.jsonl") for event in own_events(path.read_bytes(), name))
+        return [event for event in events if event.get("process") == process]
+
     def downtime(self, actor: str, at_ns: int) -> tuple[ProcessEnd, int] | None:
         """Return the last end of an actor's process before a time, and when it was back, or else that time."""
         traces = self.traces
