@@ -20,6 +20,7 @@ pytestmark = pytest.mark.costly
 
 def drawn_notes(run, traces):
     whole = RunFolder(run.folder)
+    whole.spans.clear()
     return [step.text for step in steps_of(whole, range(len(whole.messages)), traces) if step.sort == "note"]
 
 

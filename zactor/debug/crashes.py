@@ -158,14 +158,14 @@ class Reports:
         )
 
     def _input_lines(self, scan: RecordingScan, inputs: list[MessageRow], zero_ns: int) -> Iterator[str]:
-        """Yield the inputs, oldest first. The fate of one that has ended badly follows on a line of its own."""
+        """Yield the inputs, oldest first, each with its fate if it has ended badly."""
         fates = {}
         with contextlib.suppress(UserError):  # the recording has just been put aside
             fates = read_fates(Traces([scan.path]), {row.id for row in inputs})
         for row in reversed(inputs):
-            yield f"{(row.handled - zero_ns) / 1e6:12.3f} ms  {self._line(scan, row)}"
-            if (traced := fates.get((row.id, scan.names[row.target]))) and traced.fate in BAD_FATES:
-                yield f"{'':19}{note_of(traced)}"
+            traced = fates.get((row.id, scan.names[row.target]))
+            note = f"  {note_of(traced)}" if traced and traced.fate in BAD_FATES else ""
+            yield f"{(row.handled - zero_ns) / 1e6:12.3f} ms  {self._line(scan, row)}{note}"
 
     def _running(self, scan: RecordingScan) -> _Running:
         """Describe the handler in which a process has died. That need not be the handler of its last message."""

@@ -71,7 +71,7 @@ def shared_answer(row: WaterfallRow) -> str | None:
 def shared_node(row: WaterfallRow) -> str:
     """Return the target of all messages that a row counts, or a pattern such as `clerk/*`."""
     nodes = sorted({each.hop.target for each in _counted_by(row)})
-    return nodes[0] if len(nodes) == 1 else f"{commonprefix(nodes)}*"
+    return nodes[0] if len(nodes) == 1 else f"{commonprefix(nodes)}*"  # noqa: RUF071 - these are no paths
 
 
 def _counted_by(row: WaterfallRow) -> list[TracedMessage]:
