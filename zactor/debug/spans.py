@@ -10,7 +10,7 @@ import msgspec
 
 from zactor.debug import dead_letters
 from zactor.debug.sim_info import TrialNote
-from zactor.values.event_names import BY_USER
+from zactor.values.event_names import BY_USER, PAUSED
 from zactor.values.words import to_json
 
 Sort = Literal["lead", "role", "down", "cut", "slow", "fault"]
@@ -20,10 +20,10 @@ LEADING = ("leader", "master")
 ENDINGS = (*dead_letters.ENDINGS, "process_killed")
 
 _SORTS: dict[str, Sort] = {"down": "down"}
-_SORTS |= dict.fromkeys(("cut", "partition", "refuse", "sends", "hears"), "cut")
+_SORTS |= dict.fromkeys(("cut", "partition", "refuse", "sends", "hears", "receives"), "cut")
 _SORTS |= dict.fromkeys(("far", "narrow"), "slow")
-_SORTS |= dict.fromkeys(("slow", "slow_disk", "stall_disk", "busy", "slowed", "pause", "paused"), "slow")
-"""The sorts of faults, by their names, and by the first words of their texts."""
+_SORTS |= dict.fromkeys(("slow", "slow_disk", "stall_disk", "busy", "slowed", "pause", PAUSED), "slow")
+"""The sorts of faults, by their names, and by the first words of the texts in logs up to zactor 0.7."""
 
 
 class LogMark(msgspec.Struct, gc=False):

@@ -20,6 +20,7 @@ import msgspec
 from zactor.kernel.formats.wire import ConnectionRoute
 from zactor.live.net.sockets import RETRY_S
 from zactor.units import format_duration
+from zactor.values.event_names import PAUSED
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
@@ -52,7 +53,7 @@ class ProcessFault(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def __str__(self) -> str:
         if self.do == "pause":
-            return "paused"
+            return PAUSED
         sign = "-" if self.by_ns < 0 else ""
         by = sign + format_duration(abs(self.by_ns))
         if self.do == "slow_disk":

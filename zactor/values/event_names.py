@@ -22,6 +22,9 @@ BY_USER = "by_user"
 PRINTED = "printed"
 """The name of the event for a printed line. The field `text` has the line."""
 
+PAUSED = "paused"
+"""The text of the fault in a launcher's `fault_begun`, which has no fields that describe the fault."""
+
 OWN_FIELDS = STAMPS | {"level", "node", "process", "event", "at_ns", "true_ns", BY_USER}
 """The fields that zactor adds to an event, in a log or in `--json`. An event of an entity also has `key`."""
 
