@@ -14,6 +14,7 @@ from zactor import Actor, Message, method, on
 from zactor.cli.commands.trace import trace
 from zactor.debug.request.listing import kinds_of, requests_in
 from zactor.debug.request.reading import read_request
+from zactor.debug.request.sentences import reason_text
 from zactor.debug.trace import Traces
 from zactor.recording.file import read
 
@@ -144,7 +145,8 @@ class Pooled(Actor):
 
     @on(batch=4, wait_s=DELAY_S)
     def items(self, messages: list[Item]) -> None:
-        pass
+        if len(messages) > 1:
+            self._cell.kernel.world.virtual.now_ns += 2 * DELAY_NS
 
     @method(interleave=True)
     async def produce(self) -> AsyncIterator[int]:
@@ -240,3 +242,20 @@ def test_a_pause_is_not_put_down_to_the_work_that_it_interrupts(tmp_path, step, 
         run.virtual.logs.append(("info", "a", "process_stood_still", stall | {"process": "p"}))
 
     assert [culprit(run.read(each))[0] for each in (before, during, elsewhere, after)] == [step, sort, step, step]
+
+
+@pytest.mark.parametrize(("ahead_s", "is_named"), [(0.1 * DELAY_S, True), (0.9 * DELAY_S, False)])
+def test_an_earlier_call_is_named_if_it_may_have_held_the_pool_of_threads(tmp_path, ahead_s, is_named):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "p"})
+    numbers = [run.work(Plan("a", "thread"), ahead_s), run.work(Plan("b", "thread"))]
+
+    texts = [reason_text(run.read(each).reasons[0]) for each in numbers]
+
+    assert ["behind earlier calls of slow_library() (planted.py:" in each for each in texts] == [False, is_named]
+
+
+def test_no_single_message_is_blamed_for_the_time_of_its_batch(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"}, Pooled)
+    run.client.say("a", Item())
+
+    assert "own code at a, in the batch with Item()" in reason_text(run.read(run.ask("a", Item())).reasons[0])

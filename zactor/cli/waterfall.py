@@ -14,7 +14,7 @@ from zactor.debug.envelopes import form_of
 from zactor.debug.event_text import LEVEL_STYLES, node_of, text_of
 from zactor.debug.formatting import Contents
 from zactor.debug.request.fates import TIMEOUTS
-from zactor.debug.request.folding import shared_answer, shared_node, shared_text, span_of
+from zactor.debug.request.folding import counted_by, shared_answer, shared_node, shared_text, span_of
 from zactor.debug.request.model import (
     BAD_FATES,
     OPEN_FATES,
@@ -232,8 +232,9 @@ class WaterfallText:
                 yield index, min(high, index + 1) - max(low, index)
 
         signs = [" "] * self._bar_width
-        message = row.message
-        if message.start_ns is not None:
+        for message in counted_by(row):
+            if message.start_ns is None:
+                continue
             for index, _ in cells(message.start_ns, message.end_ns or message.start_ns):
                 signs[index] = terminal.painted(">" if message.start_ns > request.end_ns else ".", DIM)
         shares: dict[int, dict[PartSort, float]] = {}

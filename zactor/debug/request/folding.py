@@ -52,29 +52,30 @@ def unfolded(request: TracedRequest) -> Waterfall:
 def span_of(row: WaterfallRow) -> int | None:
     """Return how long a row's message took, together with the alike ones that it counts. None means unknown."""
     message = row.message
-    alike = _counted_by(row)
+    alike = counted_by(row)
     times_ns = [time_ns for each in alike for time_ns in (each.start_ns, each.end_ns) if time_ns is not None]
     return None if message.end_ns is None else max(times_ns) - min(times_ns)
 
 
 def shared_text(row: WaterfallRow, text: str) -> str:
     """Return the `text` of a row's message. It loses its fields unless all that the row counts are known to match."""
-    bodies = [each.hop.encoded_body() for each in _counted_by(row)]
+    bodies = [each.hop.encoded_body() for each in counted_by(row)]
     return text if len(bodies) >= row.times and len(set(bodies)) == 1 else call_cut(text, 0)
 
 
 def shared_answer(row: WaterfallRow) -> str | None:
     """Return the answer of all messages that a row counts, or `...` if their answers differ."""
-    return row.message.answer if len({each.answer for each in _counted_by(row)}) == 1 else "..."
+    return row.message.answer if len({each.answer for each in counted_by(row)}) == 1 else "..."
 
 
 def shared_node(row: WaterfallRow) -> str:
     """Return the target of all messages that a row counts, or a pattern such as `clerk/*`."""
-    nodes = sorted({each.hop.target for each in _counted_by(row)})
+    nodes = sorted({each.hop.target for each in counted_by(row)})
     return nodes[0] if len(nodes) == 1 else f"{commonprefix(nodes)}*"  # noqa: RUF071 - these are no paths
 
 
-def _counted_by(row: WaterfallRow) -> list[TracedMessage]:
+def counted_by(row: WaterfallRow) -> list[TracedMessage]:
+    """Return a row's message, and the alike ones that were folded into the row."""
     others = row.folded if row.times > 1 else []
     return [row.message, *(each for each in others if _likeness(each) == _likeness(row.message))]
 

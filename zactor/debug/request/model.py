@@ -49,6 +49,7 @@ class NamedMessage(msgspec.Struct, frozen=True):
     place: str
     cause: int = 0
     root: int = 0
+    is_batched: bool = False
 
 
 class PathPart(msgspec.Struct):

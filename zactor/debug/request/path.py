@@ -12,6 +12,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from itertools import takewhile
+from statistics import mode
 
 from zactor.debug.commands import NO_MACHINE
 from zactor.debug.envelopes import form_of
@@ -26,6 +28,9 @@ DEPTH_MAX = 80
 """The most asks that are followed within each other. A chain has at most 64, and Python's stack is limited."""
 
 _SORTS: dict[int, PartSort] = {SLEEP: "sleep", THREAD: "thread", CALL: "io", FILE: "io", SYNC: "sync"}
+
+THREADS_MIN = 5
+"""The least size of a pool of threads by default. So many calls that never end may fill it."""
 
 UNCONNECTED = "until the connection was ready"
 
@@ -253,7 +258,10 @@ class CriticalPath(PathParts):
                 self.work(turns, max(floor_ns, turn.end_ns + wait.detail), node)
             elif is_over or turns.running is not None:
                 self.unheard(turns, floor_ns, node, with_stalls=False)
-            self.add(floor_ns, _SORTS[wait.sort], node, owner, _words_for(wait, turn), wait.line)
+            words = _words_for(wait, turn)
+            if wait.sort == THREAD and self.now_ns - floor_ns > DOUBT_NS:
+                words += _rivals_text(turns, wait, floor_ns, self.now_ns)
+            self.add(floor_ns, _SORTS[wait.sort], node, owner, words, wait.line)
         self.gap(floor_ns, node)
 
     def _chase(self, turns: ProcessTurns, turn: TimedTurn, floor_ns: int, waiter: SeenMessage) -> None:
@@ -350,6 +358,21 @@ def _words_for(wait: SeenWait, began: TimedTurn) -> str:
         if isinstance(each, SeenWait) and each.ask and each.answer and each.answer.error:
             return f"between attempts to ask {each.ask.target.partition('/')[0]}"
     return "within a call to zactor"
+
+
+def _rivals_text(turns: ProcessTurns, wait: SeenWait, start_ns: int, end_ns: int) -> str:
+    """Name the earlier calls in threads that may have held the pool, or a lock, for most of a wait; or return "".
+
+    A recording has only the time at which a call was handed to the pool, and not the time at which it began.
+    """
+    earlier = takewhile(lambda each: each is not wait, turns.waits.values())
+    middle_ns = (start_ns + end_ns) // 2
+    rivals = [each for each in earlier if each.sort == THREAD and (not each.settled or each.settled.at_ns > middle_ns)]
+    ended = [each for each in rivals if each.settled and each.settled.at_ns <= end_ns]
+    if not ended and len(rivals) < THREADS_MIN:
+        return ""
+    name, line = mode((each.detail, each.line) for each in ended or rivals)
+    return f" or waiting behind earlier calls of {name}(){line and f' ({line})'}"
 
 
 def _urgency(wait: SeenWait) -> tuple[int, bool, int]:

@@ -71,9 +71,9 @@ def named_message(contents: Contents, message: SeenMessage) -> NamedMessage:
     text = contents.text(message.kind, encoded_body(message.body), (message.target, message.sender))
     name = text.partition("(")[0] or short_name(message.kind)
     place = contents.place(message.target, message.kind)
-    return NamedMessage(
-        message.id, name, text, message.sender, message.entity or message.target, place, message.cause, message.root
-    )
+    node = message.entity or message.target
+    is_batched = message.batch is not None and bool(place)
+    return NamedMessage(message.id, name, text, message.sender, node, place, message.cause, message.root, is_batched)
 
 
 def wall_offset_ns(file: EntrySearch, place: tuple[int, int]) -> int | None:

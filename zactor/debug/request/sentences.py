@@ -150,6 +150,8 @@ def reason_text(reason: DelayReason, length_max: int = 60) -> str:
     what = ""
     if message is not None:
         what = call_cut(message.text, length_max) if reason.count == 1 else f"{reason.count:,} x {message.name}"
+        if message.is_batched and reason.count == 1:  # any other message of that batch may be the slow one
+            what = f"the batch with {what}"
         if part.sort == "busy":
             what += f" of {message.node}"
         elif part.sort == "code":
