@@ -80,7 +80,7 @@ def test_killed_at_random_every_loss_is_counted_and_the_publisher_stays(
             if victim in fed:
                 note_fed(victim)
         assert rows(command)["reader"]["restarts_in_all"] == 0
-        assert re.search(r"Tick\(\) x \d+.*\n.*> Reading", command("trace Reading"))
+        assert re.search(r"\d+ x timer Tick\(\).*\n.*> Reading", command("trace Reading"))
         command("stop reader")
         until(lambda: not rows(command)["alarm"]["mailbox"])
 

@@ -63,10 +63,8 @@ def test_logs_trace_and_view_have_a_run_with_its_step(shop):
 
     events = [json.loads(line) for line in shop.zactor("logs --where key=seen --json").splitlines()]
     assert [each["event"] for each in events] == ["booking"]
-    assert [line.split()[0] for line in shop.zactor(f"trace {events[0]['root_id']}").splitlines()[2:]] == [
-        'Plan(city="rome",',
-        'StepEnded(step="book",',
-    ]
+    rows = shop.zactor(f"trace {events[0]['root_id']} --all").splitlines()
+    assert [row.split()[0] for row in rows if "  |" in row] == ['Plan(city="rome",', 'StepEnded(step="book",']
     assert "trips:seen" in shop.zactor(f"diagram {events[0]['root_id']}")
     shop.zactor("view --html page.html")
     assert (shop.place.folder / "page.html").stat().st_size
