@@ -365,7 +365,7 @@ class Migration:
             hint = f'if {new[0]} is its new name, write {new[0]} = field(was="{lost[0]}"{_default_text(kind, new[0])})'
         if not self._how:
             hint += f"; or keep {lost[0]} while it is stored"
-        what = f"{kind.__name__}.{lost[0]} is stored, and the class has no such field any more"
+        what = droppable_fields.lost_field_text(kind, lost[0])
         self._refuse(what, hint, "can read the old field")
 
     def _check_keys(

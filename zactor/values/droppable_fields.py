@@ -7,10 +7,13 @@ before a return lets every such field pass, and counts where each was found.
 from __future__ import annotations
 
 import contextlib
+import re
 import sys
 from collections.abc import Iterator
+from typing import Literal
 
 from zactor.values.classes import field_names
+from zactor.values.phrases import counted
 
 accepted: set[str] = set()
 """The fields that `up --back --drop-field` has named, such as `Paid.currency`."""
@@ -56,3 +59,35 @@ def exists(name: str) -> bool:
     owner, _, field = name.rpartition(".")
     kinds = (getattr(module, "__dict__", {}).get(owner) for module in sys.modules.copy().values())
     return any(isinstance(kind, type) and field in (field_names(kind) or ()) for kind in kinds)
+
+
+# --- texts that other code recognises
+_LOST = " is stored, and the class has no such field"
+_SINGULARS = {"entities": "entity", "runs": "run", "kept messages": "kept message"}
+
+
+def lost_field_text(kind: type, field: str) -> str:
+    """Say that a class lacks a stored field."""
+    return f"{kind.__name__}.{field}{_LOST} any more"
+
+
+def lost_field_in(refusal: str) -> str:
+    """Return the field of the first `lost_field_text` in a refusal, such as `Paid.currency`, or ""."""
+    found = re.search(rf"(\w+\.\w+){_LOST}", refusal)
+    return found[1] if found else ""
+
+
+def place_text(things: Literal["entities", "runs", "kept messages", "the state"], owner: str) -> str:
+    """Name a place for `count`, such as "entities of orders". `owner` is a node or an instance."""
+    return f"{things} of {owner}"
+
+
+def counted_place(place: str, number: int) -> str:
+    """Put a number into a `place_text`, as in "3 entities of orders"."""
+    things, _, owner = place.rpartition(" of ")
+    return f"{counted(number, _SINGULARS[things], things)} of {owner}" if things in _SINGULARS else place
+
+
+def owner_in(place: str) -> str:
+    """Return the node or the instance of a `place_text`, with or without a number."""
+    return place.rpartition(" of ")[2]

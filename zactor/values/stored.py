@@ -617,7 +617,7 @@ def _type_of(plain: Any, find: Find) -> Any:
         hint = f"keep that name, as in {name} = NewName, or by an import if the class has moved"
         if "." in name and name.rpartition(".")[2].islower():
             hint = f'give the renamed method `wire="{name}"`; if it has a `wire` already, {hint}'
-        raise LookupError(f"there is no class {name} in {module} any more: {hint}")
+        raise LookupError(f"{missing_class_text(name)} in {module} any more: {hint}")
     if arguments and hasattr(kind, "__class_getitem__"):
         return _with_arguments(kind, _types_of(arguments, find))
     return kind
@@ -703,3 +703,8 @@ def _without_fields(kind: Any, content: Any) -> Any:
     if base_of(kind) is None:
         raise ValueError(f"a {kind.__name__} cannot be kept here")
     return classes.derived(kind, content)
+
+
+def missing_class_text(name: str) -> str:
+    """Return the beginning of the error for a stored class that the code lacks."""
+    return f"there is no class {name}"

@@ -19,9 +19,9 @@ from zactor.launchers.state.memory import Consent, StateMemory, read_memory
 from zactor.topology.model import node_name
 from zactor.topology.resizes import placed, predecessors
 from zactor.upgrades.state_checks import ReturnVerdict, state_checks
+from zactor.values.droppable_fields import lost_field_in, owner_in
 
 _FIELD = re.compile(r"\w+\.\w+")
-_LOST_FIELD = re.compile(r"(\w+\.\w+) is stored, and the class has no such field")
 
 
 def check_field_names(fields: Collection[str]) -> None:
@@ -36,10 +36,10 @@ def with_advice_on_consent(refusal: str, home: Home | None) -> str:
 
     A save of 0.4.0 has no consents, nor has a state folder that was copied.
     """
-    lost = _LOST_FIELD.search(refusal)
-    if lost is None or (home is not None and any(each.outcome == DONE for each in ReleaseStore(home, say).releases())):
+    lost = lost_field_in(refusal)
+    if not lost or (home is not None and any(each.outcome == DONE for each in ReleaseStore(home, say).releases())):
         return refusal
-    return f"{refusal}\nif a rollback has dropped that field, drop it again: {command_name()} up --drop-field {lost[1]}"
+    return f"{refusal}\nif a rollback has dropped that field, drop it again: {command_name()} up --drop-field {lost}"
 
 
 def misplaced_drop(store: ReleaseStore) -> UserError:
@@ -147,7 +147,7 @@ def check_return(
     consents: set[tuple[str, str]] = set()
     for part in wanted.by_code(names):
         own = [each for each in part.instances if each.name in names]
-        consents.update((field, _node_in(each.name)) for each in own for field in each.dropped_fields or ())
+        consents.update((field, node_name(each.name)) for each in own for field in each.dropped_fields or ())
         if stored := [each.name for each in own if each.has_durable_state]:
             verdict.add(state_checks().try_return(home, part, stored, timeout_s, answering))
     for line in verdict.warnings:
@@ -162,7 +162,8 @@ def check_return(
     if verdict.erased and not may_erase:
         problems += [*verdict.erased, "to erase them, add --yes"]
     losses = {field: f"{field} is stored in {', '.join(places)}" for field, places in sorted(verdict.losses.items())}
-    unasked = {field for field in losses for place in verdict.losses[field] if (field, _node_in(place)) not in consents}
+    needed = {(field, node_name(owner_in(place))) for field in losses for place in verdict.losses[field]}
+    unasked = {field for field, _ in needed - consents}
     if lost := sorted(unasked.difference(dropped)):
         problems += [f"the field {losses[field]}, but the earlier code has no such field" for field in lost]
         flags = shlex.join(word for field in (*dropped, *lost) for word in ("--drop-field", field))
@@ -178,8 +179,3 @@ def check_return(
             say(f"no value of {field} was found; any that are stored are dropped")
         else:
             say(f"no value of {field} is stored now")
-
-
-def _node_in(place: str) -> str:
-    """Return the node of an instance, or of a place of `ReturnVerdict.losses`."""
-    return node_name(place.rpartition(" of ")[2])

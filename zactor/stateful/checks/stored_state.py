@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-import re
 from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
@@ -25,6 +24,7 @@ from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, DELETED, RUN_SHAPES, Entries, name_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.journaled import JournaledActor
+from zactor.stateful.durable.refusals import unhandled_timer_text, unknown_timer_in
 from zactor.stateful.durable.steps import STEPS, check_steps
 from zactor.stateful.durable.timers import DECLARED, timers_in
 from zactor.stateful.entities.client import shard_addresses
@@ -136,7 +136,7 @@ def refusals_of(instance: Instance, copies: dict[str, bytes]) -> dict[str, str]:
             _restore(cell, key, read_copy(copies[key]))
         except Refused as problem:
             refusals[key] = str(problem)
-        droppable_fields.count(f"entities of {name}" if key else f"the state of {name}", key)
+        droppable_fields.count(droppable_fields.place_text("entities" if key else "the state", name), key)
     return refusals
 
 
@@ -169,18 +169,18 @@ def _check_timers(cell: Cell, entries: Entries) -> None:
     for timer in timers_in(entries).values():
         wire = entries.opaque(timer.kept).name
         if timer.sort < DECLARED and wire not in cell.wires:
-            raise Refused(f"a timer has {name_of(timer.kept)}, for which {cell.kind.__name__} has no handler")
+            raise Refused(unhandled_timer_text(name_of(timer.kept), cell.kind.__name__))
 
 
 def hint_for_timers(node: str, because: str) -> str:
     """Return a line that says how to remove the timers that a refusal names, or ""."""
-    found = re.search(r"a timer has (\w+), (for which|and there is no class \1\b)", because)
-    if found is None:
+    message = unknown_timer_in(because)
+    if not message:
         return ""
     command = f"{command_name()} state timers {node}"
     return (
-        f"\nlist the stored timers with `{command}`, and remove those that send the message {found[1]} with "
-        f"`{command} --remove {found[1]}`"
+        f"\nlist the stored timers with `{command}`, and remove those that send the message {message} with "
+        f"`{command} --remove {message}`"
     )
 
 

@@ -26,11 +26,11 @@ from zactor.stateful.checks.run_folders import environment_of, verdict_of_folder
 from zactor.stateful.checks.runs_verdict import RunsVerdict, refusal_of_losses
 from zactor.stateful.durable import homefiles
 from zactor.stateful.durable.client import copy_of
+from zactor.stateful.durable.refusals import has_newer_state
 from zactor.topology.instances import kinds_in, workflows_in
 from zactor.topology.model import Instance, Topology
 from zactor.upgrades.state_checks import ReturnVerdict
 from zactor.values import droppable_fields
-from zactor.values.phrases import counted
 
 SHARD_S = 5.0
 """Seconds for a shard to answer. A shard without a majority must not hold up the restart that would repair it."""
@@ -280,12 +280,6 @@ class StateTrial:
 
 
 # --- earlier code on the present state, before a return
-NEWER_STATE = "the state has version "
-"""Stands in the refusal of a state that a higher `version` has written."""
-
-_SINGULARS = {"entities": "entity", "runs": "run", "kept messages": "kept message"}
-
-
 def try_return(
     home: Home, topology: Topology, names: Collection[str], timeout_s: float, answering: Collection[str] | None
 ) -> ReturnVerdict:
@@ -313,9 +307,9 @@ def _tried_return(
         else:
             objections = asyncio.run(_of_running(home, topology, instances, timeout_s, answering, verdict))
     verdict.objections = list(filter(None, objections))
-    verdict.is_upgraded = any(NEWER_STATE in each for each in verdict.objections)
+    verdict.is_upgraded = any(map(has_newer_state, verdict.objections))
     for (field, place), keys in sorted(counts.items()):
-        verdict.losses.setdefault(field, []).append(_counted(place, len(keys)))
+        verdict.losses.setdefault(field, []).append(droppable_fields.counted_place(place, len(keys)))
     return verdict
 
 
@@ -379,11 +373,3 @@ def _in_folders(home: Home, topology: Topology, instance: Instance, verdict: Ret
                 f"the state of {instance.name} cannot be read, so the code was not checked against that state:"
                 f" {problem}"
             )
-
-
-def _counted(place: str, count: int) -> str:
-    """Return a text such as "3 entities of orders"."""
-    what, _, node = place.rpartition(" of ")
-    if what not in _SINGULARS:
-        return place
-    return f"{counted(count, _SINGULARS[what], what)} of {node}"

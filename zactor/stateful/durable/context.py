@@ -36,6 +36,7 @@ from zactor.stateful.durable.attributes import WATCHED_SIZE, Attributes, LargeAt
 from zactor.stateful.durable.durable_asks import DurableAsk, serve_ask
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, KeptAnswer, name_of
 from zactor.stateful.durable.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
+from zactor.stateful.durable.refusals import newer_state_text
 from zactor.stateful.durable.step_jobs import step_options
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.steps import STEPS, begin_step
@@ -188,10 +189,7 @@ class DurableContext:
         own_name = self.cell.kind.__name__
         own_version = self._about.version
         if version > own_version:
-            raise UserError(
-                f"cannot load a state that newer code has stored: the state has version {version}, "
-                f"but {own_name} has version {own_version}; run the newer code"
-            )
+            raise UserError(newer_state_text(version, own_name, own_version))
         if name != own_name and version == own_version:
             raise UserError(
                 f"the state was stored by the class {name}, but the node now runs a different class; "

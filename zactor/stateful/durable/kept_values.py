@@ -97,7 +97,7 @@ class KeptCheck:
         except ValueError as problem:
             return str(problem) or type(problem).__name__
         finally:
-            droppable_fields.count(f"kept messages of {self._node}", object())
+            droppable_fields.count(droppable_fields.place_text("kept messages", self._node), object())
         return ""
 
     def objection(self) -> str:

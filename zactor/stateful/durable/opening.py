@@ -17,6 +17,7 @@ from zactor.kernel.versions import read_body
 from zactor.message import encode
 from zactor.stateful.durable.entries import ATTRIBUTES, ROW, SHAPES, Entries, Kept, name_of
 from zactor.stateful.durable.kept_conversion import converted
+from zactor.stateful.durable.refusals import unreadable_timer_text
 from zactor.stateful.durable.timers import replace_message, timers_in
 from zactor.table import Row, Table, table_by_keys, table_of
 from zactor.values.changes import Migration, Shapes, are_current, check_members, enums_in, shapes_of
@@ -101,7 +102,7 @@ class OpenedState:
             except ValueError as problem:
                 if self._is_upgrade:  # it may cancel the timer
                     return None
-                raise ValueError(f"a timer has {name_of(kept)}, and {problem}") from None
+                raise ValueError(unreadable_timer_text(name_of(kept), problem)) from None
         # An older version has set the timer. It has kept only the shapes of its enums.
         handler = handlers.get(written.name)
         if handler is None or not enums_in(handler.message):

@@ -74,7 +74,7 @@ class RunCheck:
                 self.only_parked = False
             self._counts[differs.sort] += 1
             self._examples.setdefault(differs.sort, (f"{self._node}:{run.key}", differs))
-        droppable_fields.count(f"runs of {self._node}", run.key)
+        droppable_fields.count(droppable_fields.place_text("runs", self._node), run.key)
 
     def _tables_of(self, run: StoredRun) -> RunTables:
         tables = RunTables(run.history, run.signals, run.arrivals)
