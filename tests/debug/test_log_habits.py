@@ -100,7 +100,6 @@ def test_the_formatter_of_a_file_redacts_but_neither_filters_nor_gets_an_event(v
     logger = logging.Logger("own", logging.CRITICAL)
     logger.addHandler(handler)
     chain = [
-        stdlib.filter_by_level,
         structlog.contextvars.merge_contextvars,
         stdlib.ProcessorFormatter.wrap_for_formatter,
     ]
@@ -120,8 +119,55 @@ def test_a_processor_that_raises_reveals_neither_fields_nor_arguments(virtual):
     pay(virtual)
 
     (event,) = virtual.logged("card %s")
-    assert event["log_error"].startswith("ValueError at ")
+    assert event["log_error"] == "ValueError"
     assert "hunter2" not in str(event)
+
+
+class Gate(Actor):
+    def on_start(self) -> None:
+        structlog.contextvars.bind_contextvars(token="tangerine")
+        self.log.info("user_entered", pin="hunter2")
+
+
+def entered(stage):
+    stage.add("gate", Gate)
+    stage.run(0.1)
+    return stage.logged("user_entered")
+
+
+@pytest.mark.parametrize(
+    ("read", "text"),
+    [
+        (lambda fields: fields["user"], "KeyError('user')"),
+        (lambda fields: fields[fields["token"][:5].upper()], "KeyError('[redacted]')"),
+        (lambda fields: float(fields["pin"]), "ValueError(\"could not convert string to float: '[redacted]'\")"),
+    ],
+)
+def test_the_exception_of_a_processor_keeps_its_text_except_for_values(virtual, read, text):
+    structlog.configure([structlog.contextvars.merge_contextvars, lambda _logger, _level, fields: read(fields)])
+
+    assert entered(virtual)[0]["log_error"] == text
+
+
+def test_filter_by_level_drops_an_event_but_leaves_a_failure_whole(virtual):
+    chain = [structlog.stdlib.filter_by_level, structlog.processors.JSONRenderer()]
+    structlog.configure(chain, logger_factory=lambda *_: logging.Logger("own", logging.CRITICAL))
+
+    assert fail(virtual)["error"] == "vault: KeyError: 'hunter2'"
+    assert not virtual.logged("trying")
+
+
+@pytest.mark.parametrize("rule", [logging.Filter("audit"), lambda record: vars(record).setdefault("who", "ada")])
+def test_a_formatter_may_rely_on_the_filter_of_its_handler(virtual, rule):
+    formatter = structlog.stdlib.ProcessorFormatter
+    handler = logging.StreamHandler(io.StringIO())
+    handler.setFormatter(formatter(structlog.processors.JSONRenderer(), fmt="%(who)s %(message)s"))
+    handler.addFilter(rule)
+    logger = logging.Logger("own")
+    logger.addHandler(handler)
+    structlog.configure([formatter.wrap_for_formatter], logger_factory=lambda *_: logger)
+
+    assert entered(virtual)[0]["pin"] == "hunter2"
 
 
 def test_each_method_of_a_bound_logger_is_there():

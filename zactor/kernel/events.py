@@ -103,9 +103,11 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
         processed = through.processed(level, cell.name, event, fields)
         if processed is None:
             return
+        has_arguments = event is not template
         event, fields = processed
-        if fields.keys() == {"log_error"}:  # a processor has raised, and may have had to redact the arguments
+        if has_arguments and fields.keys() == {"log_error"}:  # a processor has raised, and may have had to redact them
             event = template
+            fields = {"log_error": str(fields["log_error"]).partition("(")[0]}
     elif not is_own and event == "handler_failed" and outlet is not None and outlet.has_processors:
         fields = outlet.processed_failure(cell.name, fields)
     if is_own and (not isinstance(event, str) or event in OWN_EVENTS):  # the log has the value of an enum as a text

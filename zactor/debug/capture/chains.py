@@ -19,8 +19,8 @@ import copy
 import functools
 import importlib.util
 import logging
+import re
 import sys
-import traceback
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar, copy_context
 from importlib.machinery import ModuleSpec
@@ -34,6 +34,12 @@ from zactor.kernel import events
 from zactor.values.event_names import BY_USER, renamed
 
 Processor = Callable[[Any, str, Fields], Any]
+
+WITHHELD = "[redacted]"
+
+_WORD = re.compile(r"[^\W_]+")
+_PART_LENGTH_MIN = 4
+"""A shorter word is often a part of a value by chance."""
 
 _structlog: Any = None
 _unwanted: list[Processor] = []  # the default time stamper: zactor's events have their own time
@@ -246,7 +252,9 @@ def _finished(last: Processor, logger: Any, method: str, fields: Fields) -> Fiel
     return as_rendered(fields, last(logger, method, dict(fields)), str(fields.get("event", "")))
 
 
-def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, Fields] | None:
+def processed(
+    level: str, node: str, event: str, fields: Fields, *, at_any_level: bool = False
+) -> tuple[str, Fields] | None:
     """Pass an event of `self.log` through the user's processors. Return name and fields, or None if it is dropped."""
     if _structlog is None:
         return event, fields
@@ -254,7 +262,7 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
         bound = _structlog.contextvars.get_contextvars() if len(copy_context()) else None
         return event, renamed(bound) | fields if bound else fields
     config = _structlog.get_config()
-    skipped = (*_unwanted, _structlog.stdlib.filter_by_level)  # the user's levels do not filter `self.log`
+    skipped = (*_unwanted, _structlog.stdlib.filter_by_level) if at_any_level else _unwanted
     processors = [each for each in config["processors"] if each not in skipped]
     found = fields | {"event": event}
     try:
@@ -273,14 +281,26 @@ def processed(level: str, node: str, event: str, fields: Fields) -> tuple[str, F
     except _structlog.DropEvent:
         return None
     except Exception as error:  # leave the fields out, since the failed processor may have had to hide passwords
-        return event, {"log_error": _without_values(error)}
+        bound = _structlog.contextvars.get_contextvars()
+        return event, {"log_error": _without_values(error, [*fields.values(), *bound.values()])}
     return name, own | added
 
 
-def _without_values(error: Exception) -> str:
-    """Name a processor's exception and its place. Its text may repeat a field that the processor had to hide."""
-    *_, (frame, line) = traceback.walk_tb(error.__traceback__)
-    return f"{type(error).__name__} at {frame.f_code.co_filename}:{line}"
+def _without_values(error: Exception, values: list[Any]) -> str:
+    """Return the `repr` of a processor's exception without the event's values, which it may have had to hide."""
+    try:
+        known = " ".join(f"{value!r} {value}" for value in values).casefold()
+        _, bracket, text = repr(error).partition("(")
+    except Exception:
+        return type(error).__name__
+    words = set(_WORD.findall(known))
+
+    def masked(found: re.Match[str]) -> str:
+        own = _WORD.findall(found[0].casefold())
+        is_value = any(word in (words if len(word) < _PART_LENGTH_MIN else known) for word in own)
+        return WITHHELD if is_value else found[0]
+
+    return type(error).__name__ + bracket + re.sub(r"""[^\s'"()]+""", masked, text)
 
 
 def _through_handlers_formatter(logger: Any, level: str, fields: Fields) -> Fields:
@@ -295,7 +315,18 @@ def _through_handlers_formatter(logger: Any, level: str, fields: Fields) -> Fiel
     )
     handlers = [handler for each in listeners.up_from(logger) for handler in each.handlers]
     for handler in sorted(handlers, key=listeners.writes_to_console, reverse=True):
-        if (found := through_formatter(record, handler.formatter)) is not None:
+        try:
+            found = through_formatter(record, handler.formatter)
+        except (Exception, _structlog.DropEvent):
+            # A formatter may rely on its handler's filters, to choose records or to add to them. The filters run only
+            # now, since they may count what they see.
+            passed: Any = handler.filter(record)
+            if not (passed and record.levelno >= handler.level) and not listeners.writes_to_console(handler):
+                continue
+            if not handler.filters:
+                raise
+            found = through_formatter(passed if isinstance(passed, logging.LogRecord) else record, handler.formatter)
+        if found is not None:
             return found
     return fields
 

@@ -14,16 +14,15 @@ from zactor.debug.capture import chains
 from zactor.debug.capture.fields import Fields
 from zactor.errors import raised_class
 
-WITHHELD = "[redacted]"
-
 _KEPT = ("where", "key", "batch_size", "batch_ids")
 
 
 def processed_failure(node: str, fields: Fields) -> Fields:
     """Return the fields of `handler_failed` after the processors. Call it while the exception is being handled."""
-    _, found = _handler_variables().run(chains.processed, "error", node, "handler_failed", fields) or ("", {})
+    variables = _handler_variables()
+    _, found = variables.run(chains.processed, "error", node, "handler_failed", fields, at_any_level=True) or ("", {})
     texts = [name for name, value in fields.items() if isinstance(value, str) and name not in _KEPT]
-    own = fields | {name: str(found.get(name, WITHHELD)) for name in texts}
+    own = fields | {name: str(found.get(name, chains.WITHHELD)) for name in texts}
     kind = raised_class(fields["error"])
     if raised_class(own["error"]) != kind:
         own["error"] = f"{node}: {kind}: {own['error']}"
