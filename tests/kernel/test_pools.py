@@ -55,6 +55,15 @@ def test_a_message_whose_deadline_passes_while_it_waits_is_never_begun(pool: Poo
     assert pool.actor().begun == pool.actor().cancelled == [1, 2, 3]
 
 
+def test_an_object_that_is_no_message_does_not_end_the_process_of_a_pool() -> None:
+    pool = Pool("near")
+    worker = pool.actor()
+
+    worker.tell(worker.ref, "hello")
+
+    assert pool.ask(Limited(n=1)) == 100
+
+
 def test_an_exception_fails_its_request_alone(pool: Pool) -> None:
     before = pool.actor()
 

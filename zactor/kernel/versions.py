@@ -73,7 +73,7 @@ def layouts_of(kind: type[Actor], *, has_answers: bool = False) -> dict[str, Lay
 
 def twin_of(actor: type[Actor], sent: type[Message[Any]]) -> type[Message[Any]] | None:
     """Return the class that an actor handles in place of `sent`, since it imports the same file under another name."""
-    handler = actor._wires.get(sent.wire)
+    handler = actor._wires.get(getattr(sent, "wire", ""))  # a user may have sent an object that is no `Message`
     if handler is None or handler.message.__module__ == sent.__module__ or sent._is_stream:
         return None
     own, other = (getattr(sys.modules.get(each.__module__), "__file__", None) for each in (handler.message, sent))
