@@ -67,6 +67,19 @@ def test_repeats_end_no_further_worker_and_a_repair_goes_through(place, broken, 
     assert version(place, "worker/1") == "new"
 
 
+def test_a_worker_that_a_halt_has_spared_is_not_restarted_for_other_code(place):
+    front = place.folder / "front.py"
+    front.write_text(APP.format(broken="old"))
+    (place.folder / "topology.yaml").write_text(TOPOLOGY.replace("app.py:Front", "front.py:Front"))
+    assert deploy(place, "old", "up --code") == 0
+    front.write_text(APP.format(broken="new"))
+    assert [deploy(place, "Worker", "up --code"), deploy(place, "old", "restart worker/0")] == [1, 0]
+
+    said = place.run("zactor restart --changed").out
+
+    assert ("front" in said, "worker/1" in said) == (True, False)
+
+
 @pytest.mark.extra
 def test_a_node_that_was_broken_before_holds_up_no_later_step(place):
     assert [deploy(place, "Plain", command) for command in ("restart plain", "up --code")] == [1, 1]

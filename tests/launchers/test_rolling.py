@@ -356,6 +356,30 @@ async def test_a_node_that_was_down_before_holds_up_only_its_replicas(tmp_path, 
         assert (outcome.down_before, "stop w/2" in EVENTS) == ((broken,), broken == "other")
 
 
+@pytest.mark.parametrize("how", ["restart", "up"])
+@pytest.mark.parametrize("fault", ["crash", "host"])
+@pytest.mark.parametrize("is_good", [True, False])
+@virtual
+async def test_a_replica_that_is_down_for_its_own_reason_holds_up_no_other(tmp_path, how, fault, is_good):
+    def pool(version):
+        return built(POOL.nodes["pool"], node("w", 3, settings={"v": version}, hosts=("a", "b", "c")))
+
+    async with VirtualRun(tmp_path, pool(0)) as story:
+        story.engine.failing = {"w/0"} if is_good else {"w/0", "w/1", "w/2"}
+        if fault == "host":
+            story.lose("a")
+        else:
+            story["w/0"].on_exit(1)
+        await asyncio.sleep(60)
+
+        for _ in range(2):
+            if how == "restart":
+                await story.run.restart_nodes(["w/0", "w/1", "w/2"], "again", 5)
+            else:
+                await story.run.change(pool(1), unseen, 5)
+            assert ("stop w/1" in EVENTS, "stop w/2" in EVENTS) == (True, is_good)
+
+
 @pytest.mark.parametrize("fault", ["failing", "hanging"])
 @virtual
 async def test_a_repeated_change_lets_no_actor_go_while_its_successor_fails(tmp_path, fault):

@@ -144,9 +144,9 @@ class Changing:
         down = run.down
         outcome = await run.take_step(await self._step(between, first), self._timeout_s, self._going)
         # A replica whose start has outlasted an earlier command has no change now, but has not proved the new code.
-        unproved = run.halts.related(run.down - held - outcome.failed.keys(), held)
+        unproved = run.halts.related(run.down - run.excused - held - outcome.failed.keys(), held)
         outcome = outcome.and_then(await run.await_starts(unproved, self._timeout_s))
-        if causes := run.halts.judge(outcome.with_down_before(down), held):
+        if causes := run.halts.judge(outcome.with_down_before(down), held, run.excused):
             return not_restarted(turns, outcome, causes[0])
         for process in list(turns):
             names = turns[process]
@@ -177,7 +177,7 @@ class Changing:
     async def _retry_successors(self) -> RequestOutcome:
         """Start the actors whose failure has kept the leaving actors running in an earlier change, as wanted now."""
         run = self._run
-        causes = run.halts.causes_for(self._going)
+        causes = sorted(run.down.intersection(run.halts.causes_for(self._going)))
         places = [(each.name, each.host, each.instance_names) for each in run.topology.processes_with(causes)]
         homes = self._wanted.processes_with(causes)
         retried = {each.name: each for each in homes if (each.name, each.host, each.instance_names) in places}

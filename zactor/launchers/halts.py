@@ -23,9 +23,9 @@ class Halts:
     def __init__(self, run_folder: Path) -> None:
         self._file = run_folder / "halts.json"
 
-    def judge(self, outcome: RequestOutcome, waiting: Collection[str]) -> list[str]:
+    def judge(self, outcome: RequestOutcome, waiting: Collection[str], excused: Collection[str] = ()) -> list[str]:
         """Return and remember the failed instances of an outcome that keep the `waiting` instances from changing."""
-        failed = outcome.not_done()
+        failed = [name for name in outcome.not_done() if name not in excused]
         if not failed:
             return []
         related = self.related(failed, waiting)

@@ -74,6 +74,7 @@ class Run(Processes):
         """Cleared while the launcher prepares the first start. Operations wait for this event."""
         self.prepared.set()
         self._held_back: set[str] = set()  # nodes whose state was moved by a change that then failed
+        self._unrecovered: set[str] = set()  # nodes that their restart policy has started, and were not ready since
 
     @property
     def book(self) -> Book:
@@ -93,6 +94,11 @@ class Run(Processes):
     def down(self) -> set[str]:
         """The names of the nodes that are not ready."""
         return self.nodes.keys() - self.ready
+
+    @property
+    def excused(self) -> set[str]:
+        """The nodes whose failure says nothing of a change: their host is away, or they could not start before it."""
+        return self._unrecovered.union(*(each.nodes for each in self._members.values() if self._is_away(each)))
 
     async def start_nodes(
         self, names: Collection[str], timeout_s: float, renewed: Collection[Process] = (), code: str | None = None
@@ -143,7 +149,7 @@ class Run(Processes):
         held = {name for turn in turns.values() for name in turn}
         down = self.down
         outcome = await self._restart([name for name in names if name not in held], because, deadline_s, code)
-        if causes := self.halts.judge(outcome.with_down_before(down), held):
+        if causes := self.halts.judge(outcome.with_down_before(down), held, self.excused):
             return not_restarted(turns, outcome, causes[0])
         return outcome.and_then(await self._take_turns(turns, because, timeout_s, code)) if turns else outcome
 
@@ -450,7 +456,13 @@ class Run(Processes):
                 self.custodian.keeps(node.instance, member.process, self._topology)
         if report.state == "ready" and incarnation == member.incarnation:
             self.halts.forget(report.node)
+            self._unrecovered.discard(report.node)
         super()._on_report(member, incarnation, report)
+
+    def _launch(self, member: LaunchedProcess) -> None:
+        if member.proven:  # no command has asked for this start
+            self._unrecovered.update(name for name, node in member.nodes.items() if node.wanted)
+        super()._launch(member)
 
     # --- single nodes
     @contextlib.asynccontextmanager
@@ -588,6 +600,7 @@ class Run(Processes):
             self._members[name] = member
             member.install(Process(name, member.process.number, member.process.transport, ()))
             member.gone = REMOVED
+        self._unrecovered &= self.nodes.keys()
         self._topology = wanted
         self._engine.use(wanted)
         self._files.write("run.json", wanted)

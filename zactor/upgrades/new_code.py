@@ -43,6 +43,8 @@ class CodeSurvey(msgspec.Struct):
     """The states of the other processes, such as `hung` or `gone`."""
     stopped: set[str]
     """The nodes that a command has stopped."""
+    ready: set[str] = set()
+    """The nodes that have started."""
 
     def running_in(self, process: Process, topology: Topology) -> list[str]:
         """Return the instances of a process that are meant to run, without the process's clock."""
@@ -55,7 +57,7 @@ def survey_code(home: Home, patience_s: float = PATIENCE_S) -> CodeSurvey:
 
     async def work() -> CodeSurvey:
         async with TopologyClient(home) as client:
-            _, in_order = await states(client)  # the book may change until this returns
+            rows, in_order = await states(client)  # the book may change until this returns
             answers = dict(zip(client.book.processes, in_order, strict=True))
 
             async def ask_again(process: str) -> None:
@@ -65,7 +67,8 @@ def survey_code(home: Home, patience_s: float = PATIENCE_S) -> CodeSurvey:
             await asyncio.gather(*(ask_again(name) for name in answers if answers[name].get("state") in SILENT))
             reports: dict[str, CodeReport] = {name: each for name, each in answers.items() if "state" not in each}
             unknown = {name: each["state"] for name, each in answers.items() if "state" in each}
-            return CodeSurvey(reports, unknown, set(client.book.stopped))
+            ready = {row["node"] for row in rows if row["state"] == "ready"}
+            return CodeSurvey(reports, unknown, set(client.book.stopped), ready)
 
     return asyncio.run(work())
 

@@ -189,7 +189,7 @@ def _load_code(
         topology = home.read_run(lock.run)
         nodes = changed_nodes(topology, survey)
         for name in command.halts.causes_for(nodes):  # it has no old code, but must start before others are stopped
-            if name in topology.homes() and name not in (*nodes, *survey.stopped):
+            if name in topology.homes() and name not in (*nodes, *survey.stopped, *survey.ready):
                 typer.echo(f"~ {name}: its last start has failed")
                 nodes.append(name)
     running, meant = _meant(home, lock, nodes, is_strict=is_dry)
