@@ -56,6 +56,14 @@ def routing(story):
     asyncio.run(main())
 
 
+def test_with_the_cffi_backend_a_router_starts_with_a_warning(monkeypatch, caplog):
+    monkeypatch.setattr(zmq.backend, "Frame", object)
+
+    routing(lambda _running: asyncio.sleep(0))
+
+    assert "answers no program: this pyzmq uses its cffi backend" in caplog.text
+
+
 def test_a_message_with_one_frame_too_many_ends_its_connection():
     async def story(running):
         _, client = await running.speak(*[b"a"] * FRAMES_MAX)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 import socket
 from collections.abc import Callable, Mapping
@@ -26,7 +27,7 @@ from zactor.kernel.connections.rights import Rights
 from zactor.live.net.curve import Admission, KeyPair, secure
 from zactor.live.net.curve import new_secret as new_secret
 from zactor.live.net.openfiles import raise_limit
-from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor, require_properties
+from zactor.live.net.tcp_monitor import EVENTS, NO_PROPERTIES, POLLIN, Bare, Monitor, has_properties
 from zactor.live.port_frames import best_functions
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.servers.replies import ReplyMark, WaitingReplies
@@ -119,7 +120,8 @@ class RouterServer:
     on_full: Callable[[bool], None]
 
     def __init__(self, listener: socket.socket, secret: str, on_refused: Callable[[str, str], None]) -> None:
-        require_properties()
+        if not has_properties():
+            logging.getLogger("zactor.port").warning("a gateway with keys answers no program: %s", NO_PROPERTIES)
         self._has_counters = has_tcp_counters()
         self._loop = asyncio.get_running_loop()
         self._on_refused = on_refused
@@ -317,8 +319,11 @@ class RouterServer:
         self._read_soon()
 
     def _client_of(self, identity: bytes, frame: Any) -> RouterClient | None:
-        """Return the sender of a frame, or None if its connection has ended."""
-        descriptor = int(frame.get(zmq.SRCFD))
+        """Return the sender of a frame, or None if its connection has ended or is unknown."""
+        try:
+            descriptor = int(frame.get(zmq.SRCFD))
+        except AttributeError:  # see `has_properties`
+            return None
         key = "" if self._admission is None else _property(frame, "User-Id")
         client = self._clients.get(identity)
         if client is not None and (client.descriptor, client.key) == (descriptor, key):
