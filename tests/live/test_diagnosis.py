@@ -95,6 +95,7 @@ def test_all_tools_name_the_message_of_a_crash(run, tmp_path):
     assert (crash["level"], crash["signal"], crash["stack"]) == ("error", "SIGSEGV", ["app.py:16 in resize"])
     eventually(lambda: tried("ask", "depot", "resize", "size=7", folder=tmp_path).returncode == 0)
     assert "SIGSEGV in resize(size=0)" in run("why depot").stdout
+    assert json.loads(run("why depot --json").stdout)["failure"]["error"] == "killed by signal 11"
     assert "process_crashed" in run(f"logs --trace {crash['message_id']}").stdout
     replayed = run("replay depot --changes size", 1)
     assert "crashed in resize(size=0)" in replayed.stderr

@@ -130,6 +130,10 @@ def why(
             more = {"report": report, "known_since_ns": gaps.since_ns or None, "findings": findings}
             work = {"work": facts.work.get(node), "leader": leader_lines(facts, node)}
             past = msgspec.structs.asdict(history)
+            if history.failure is not None and own_name(history.failure) == "process_crashed":
+                # Scripts read these two fields of a failure.
+                stack = "\n".join(history.failure.get("stack", ()))
+                past["failure"] = history.failure | {"error": history.failure["because"], "traceback": stack}
             print_json({"node": node, "process": process, "now": now or {}} | past | more | work)
         else:
             is_explained = _show_causes(findings, instances, trace)
