@@ -6,7 +6,8 @@ host. The thread is also a witness: if it ran while the loop stood still, the pr
 
 from __future__ import annotations
 
-import threading
+import _thread
+import signal
 import time
 from collections import deque
 from itertools import pairwise
@@ -61,7 +62,7 @@ class StallWatch:
         self._still_s = MEMBER_STILL_S if has_member else STILL_S
         world.hooks.on_late_timer = lambda late_ns: self._note_late(late_ns / 1e9)
         world.hooks.on_slow_turn = self._note_slow
-        threading.Thread(target=self._watch, name="stalls", daemon=True).start()
+        _thread.start_new_thread(self._watch, ())  # users' code may wait for all threads that `threading` knows
 
     def beat(self) -> None:
         """Note that the loop runs."""
@@ -118,7 +119,9 @@ class StallWatch:
         return bool(looks_s) and sum(each for each in gaps_s if each > STILL_S) < (end_s - start_s) / 3
 
     def _watch(self) -> None:
-        counter = GilCounter()
+        # Else this thread would get the signals that users' code blocks in order to wait for them.
+        blocked = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        counter = GilCounter(blocked)
         missed_s = 0.0  # the beat that was overdue at the last look
         looks = 0
         while not self._is_closed:

@@ -11,8 +11,11 @@ from __future__ import annotations
 
 import contextlib
 import faulthandler
+import math
 import os
 import signal
+import time
+from collections.abc import Collection
 from pathlib import Path
 
 DUMP_SIGNAL = 61
@@ -20,20 +23,25 @@ DUMP_SIGNAL = 61
 
 PREFIX = b"stalls-"
 
-STILL_LOOKS = 2
-"""The count must be unchanged at so many further looks of the launcher."""
+STILL_S = 2.0
+"""The count must stand still for so long. A thread that gets the GIL counts more than twice as often."""
+
+WAITING_TICKS = 5
+"""Threads that only wait for the GIL may use so many hundredths of a second between two looks."""
 
 
 class GilCounter:
-    """Shows that the thread which has made this object still gets the GIL."""
+    """Shows that the thread which has made this object still gets the GIL. The user has `blocked` these signals."""
 
-    def __init__(self) -> None:
+    def __init__(self, blocked: Collection[int]) -> None:
         self._count = 0
         self._name: int | None = None
         with contextlib.suppress(OSError):  # without /proc, such a stack stays unknown
-            self._name = os.open("/proc/thread-self/comm", os.O_WRONLY)
-            if signal.getsignal(DUMP_SIGNAL) is signal.SIG_DFL:
+            is_taken = _catches_signal(_status_in("/proc/thread-self")) or DUMP_SIGNAL in blocked
+            if not is_taken and signal.getsignal(DUMP_SIGNAL) is signal.SIG_DFL:
                 faulthandler.register(DUMP_SIGNAL, 2)
+                signal.pthread_sigmask(signal.SIG_UNBLOCK, [DUMP_SIGNAL])
+                self._name = os.open("/proc/thread-self/comm", os.O_WRONLY)
 
     def count(self) -> None:
         """Count once. If the user has taken the signal, show no count."""
@@ -51,7 +59,8 @@ class GilObserver:
         self._tasks = f"/proc/{pid}/task"
         self._thread = ""
         self._name = b""
-        self._still_looks = 0
+        self._due_s = math.inf
+        self._ticks: dict[str, int] = {}  # the CPU time of each thread, at the last look that found the count still
 
     def look(self) -> None:
         """Have the process print its stacks, once for each time that its count stands still."""
@@ -61,20 +70,28 @@ class GilObserver:
             name = self._name_of(self._thread)
             if name != self._name or not name.startswith(PREFIX):
                 self._name = name
-                self._still_looks = 0
-            elif self._still_looks < STILL_LOOKS:
+                self._due_s = time.monotonic() + STILL_S
+                self._ticks = {}
+            elif self._due_s - STILL_S / 2 <= time.monotonic():
                 self._on_still()
 
     def _on_still(self) -> None:
-        lines = Path(self._tasks, self._thread, "status").read_text().splitlines()
-        status = {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
-        is_caught = int(status.get("SigCgt", "0"), 16) & (1 << (DUMP_SIGNAL - 1))
-        if status["State"][0] in "TtD" or not is_caught:
-            self._name = b""  # a paused process gets time to count again
-        elif status["State"][0] == "S":  # else the thread may only lack a CPU
-            self._still_looks += 1
-            if self._still_looks == STILL_LOOKS:
-                os.kill(int(self._thread), DUMP_SIGNAL)  # Linux gives the signal to the sleeping thread with this id
+        status = _status_in(f"{self._tasks}/{self._thread}")
+        before = self._ticks
+        self._ticks = {each: self._ticks_of(each) for each in os.listdir(self._tasks)}
+        used = [ticks - before.get(each, ticks) for each, ticks in self._ticks.items()]
+        busiest = max(used, default=0)
+        # Many busy threads can starve the counter, too. Their stacks change, so a dump could crash the process.
+        is_contended = sum(used) - busiest > max(busiest // 2, WAITING_TICKS)
+        if status["State"][0] in "TtD" or is_contended or not _catches_signal(status):
+            self._name = b""  # the process gets time to count again
+        elif status["State"][0] == "S" and before and time.monotonic() >= self._due_s:  # with "R", it lacks a CPU
+            self._due_s = math.inf
+            os.kill(int(self._thread), DUMP_SIGNAL)  # Linux gives the signal to the sleeping thread with this id
+
+    def _ticks_of(self, thread: str) -> int:
+        fields = Path(self._tasks, thread, "stat").read_bytes().rpartition(b")")[2].split()
+        return sum(map(int, fields[11:13]))  # utime and stime of proc(5)
 
     def _name_of(self, thread: str) -> bytes:
         handle = os.open(f"{self._tasks}/{thread}/comm", os.O_RDONLY)
@@ -82,3 +99,12 @@ class GilObserver:
             return os.read(handle, 16)
         finally:
             os.close(handle)
+
+
+def _status_in(folder: str) -> dict[str, str]:
+    lines = Path(folder, "status").read_text(errors="replace").splitlines()
+    return {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
+
+
+def _catches_signal(status: dict[str, str]) -> bool:
+    return bool(int(status.get("SigCgt", "0"), 16) & (1 << (DUMP_SIGNAL - 1)))
