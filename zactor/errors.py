@@ -313,6 +313,16 @@ def raised_text(actor: str, error: BaseException, text: str) -> str:
     return f"{actor}: {type(error).__name__}: {text}"
 
 
+def silence_text(process: str, silent_ns: int) -> str:
+    """Return the reason why a peer without heartbeats is lost, in the form that `is_silence` recognises."""
+    return f"{process} was silent for {silent_ns / 1e9:.1f} s"
+
+
+def is_silence(because: str) -> bool:
+    """Return whether the text of a failure has a `silence_text`."""
+    return " was silent for " in because
+
+
 def raised_class(text: str) -> str:
     """Return the name of the exception's class in a `raised_text`."""
     return text.partition(": ")[2].partition(":")[0].partition(" ")[0]

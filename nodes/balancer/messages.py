@@ -7,9 +7,8 @@ from typing import ClassVar
 import msgspec
 
 from zactor.errors import DeadlineExceeded as DeadlineExceeded
-from zactor.errors import Refused
+from zactor.errors import Refused, is_silence
 from zactor.errors import WorkerLost as WorkerLost
-from zactor.kernel.delivery.peers import is_silence
 from zactor.message import Message
 
 _GIL = "a call that keeps the GIL blocks the whole interpreter also from a thread, and needs a subprocess"

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zactor.clocks.hlc import merge
-from zactor.errors import ActorStopped, ConnectionLost, TooLarge
+from zactor.errors import ActorStopped, ConnectionLost, TooLarge, silence_text
 from zactor.kernel.actors.left_threads import name_of
 from zactor.kernel.asking.cancelling import process_gone
 from zactor.kernel.cell import LARGE_ASK, Mail, Wait, WaitingSender, lane_of_ask
@@ -756,7 +756,7 @@ class FailureDetector:
             # A route of an app may block the loop of its gateway. The end of the connection shows a gateway's death.
             is_gateway = link.is_welcome and link.process.startswith(GATEWAY)
             if silent_ns > self._timeout_ns and not is_gateway:
-                because = f"{link.process}{_WAS_SILENT}{silent_ns / 1e9:.1f} s"
+                because = silence_text(link.process, silent_ns)
                 if link.is_welcome:
                     self._peers.lose(link, because)
                 else:  # there is no session to end, so messages and asks wait on; only the watchers are told
@@ -808,11 +808,3 @@ class FailureDetector:
     def on_beat(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         """Note how late the other process's loop is, for `ps`. Any frame counts as a sign of life."""
         link.late_ns = _late_ns(letter.body)
-
-
-_WAS_SILENT = " was silent for "
-
-
-def is_silence(because: str) -> bool:
-    """Return whether the text of a failure says that a peer was lost because it sent no heartbeats."""
-    return _WAS_SILENT in because
