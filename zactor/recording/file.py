@@ -649,6 +649,8 @@ class EntrySearch:
     def _places_with(self, needle: bytes) -> Iterator[tuple[int, int]]:
         for number, segment in enumerate(self._segments):
             end = segment.end
+            if segment is self._segments[-1] and self._records_of(number):  # a search for an id is slow within zeros
+                end = self._end_of(number, -1)
             at = self._content.find(needle, segment.offset, end)
             while at >= 0:
                 index, at_end = self._record_at(number, at)
