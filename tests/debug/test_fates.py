@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -131,3 +132,31 @@ def test_a_node_that_has_only_started_runs_no_handler(tmp_path):
     run.virtual.processes["p"].kernel.life.add("late", Worker)
 
     assert running_at_end(tmp_path / "p.1.rec", run.traces().contents) is None
+
+
+@pytest.mark.parametrize(("launcher_ahead_s", "incarnation", "fate"), [(-60, 1, "crashed"), (60, 0, "running")])
+def test_a_wrong_clock_neither_hides_a_crash_nor_invents_one(tmp_path, launcher_ahead_s, incarnation, fate):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    number = run.work(Plan("a", "die"))
+    log = run.folder / "@launcher.jsonl"
+    end = json.loads(log.read_text())
+    log.write_text(log.read_text().replace(str(end["hlc"]), str(end["hlc"] + launcher_ahead_s * 10**9)))
+    fields = {"hlc": end["hlc"], "process": "p", "because": end["because"], "incarnation": incarnation}
+    run.virtual.logs.append(("error", "p", "process_crashed", fields))
+    traces = run.traces()
+    traces.is_running = True
+
+    assert fates(run.read(number, traces)) == [fate]
+
+
+@pytest.mark.parametrize(("is_witnessed", "sort"), [(True, "code"), (False, "unknown")])
+def test_a_turn_without_end_is_own_code_only_if_the_process_was_seen_to_run(tmp_path, is_witnessed, sort):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    number = run.work(Plan("a", "die"))
+    log = run.folder / "@launcher.jsonl"
+    stamp = json.loads(log.read_text())["hlc"]
+    log.write_text(log.read_text().replace(str(stamp), str(stamp + 10**10)))
+    fields = {"hlc": stamp + (10**9 if is_witnessed else -(10**9)), "process": "p"}
+    run.virtual.logs.append(("info", "a", "process_blocked", fields))
+
+    assert run.read(number).reasons[0].part.sort == sort

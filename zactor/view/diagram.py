@@ -85,7 +85,8 @@ def steps_of(run: RunFolder, rows: Iterable[int], traces: Traces | None = None) 
         step = step_at(run, sent_ns, "lost" if fate == "lost" else "message", ends, text)
         steps.append(step._replace(id=format_id(number), is_bad=is_bad))
         if traced and (is_bad or (mark_of(traced) and not answered_ns)):  # else the answer says it all
-            at_ns = (answered_ns if traced.error in TIMEOUTS else messages.handled.item(row)) or sent_ns
+            handled_ns = 0 if traced.error in TIMEOUTS else messages.handled.item(row)
+            at_ns = min(filter(None, (handled_ns, answered_ns)), default=sent_ns)
             steps.append(step_at(run, at_ns, "note", ends[1:] * 2, note_of(traced))._replace(is_bad=is_bad))
         if (answer := messages.answer(row)) is not None:
             steps.append(step_at(run, answered_ns, "answer", ends[::-1], answer)._replace(is_bad=is_bad))

@@ -249,10 +249,7 @@ class RequestProcesses:
         last = turns.turns[-1]
         ahead_ns = 0 if self.traces.trial else wall_ns_of(last.when.stamp) - last.at_ns
         is_newest = turns.file.head[HEAD_INCARNATION] == self.traces.times.last_incarnation(turns.process)
-        ends = (
-            end for end in ends_of(self.traces, turns.process) if end.at_ns - ahead_ns >= turns.now_ns - ROUNDING_NS
-        )
-        found = min(ends, default=None)
+        found = self._logged_end(turns, turns.now_ns + ahead_ns - ROUNDING_NS)
         if self.traces.is_continued(turns.file):
             return None
         if found is None and is_newest and self.traces.is_running:
@@ -268,6 +265,22 @@ class RequestProcesses:
             turns.spans.append(BusySpan(turns.now_ns, found.at_ns, last.actor, turns.running, IN_HANDLER, last))
             last.end_ns = found.at_ns
         return found
+
+    def _logged_end(self, turns: ProcessTurns, since_ns: int) -> ProcessEnd | None:
+        """Return the first end of a process since a time of its own wall clock.
+
+        The launcher's clock may differ. So crashes go by `process_crashed`, which names the incarnation.
+        """
+        incarnation = turns.file.head[HEAD_INCARNATION]
+        crashes = [each for each in self._logged("process_crashed", turns.process) if "incarnation" in each]
+        ends = sorted(ends_of(self.traces, turns.process))
+        earlier = [end for end in ends if end.crash][: sum(each["incarnation"] < incarnation for each in crashes)]
+        found = next((end for end in ends if end.at_ns >= since_ns and end not in earlier), None)
+        own = next((each for each in crashes if each["incarnation"] == incarnation), None)
+        if own is None:
+            return found
+        has_reason = found is not None and own["because"] in found.crash  # the launcher may know why it has killed
+        return ProcessEnd(time_ns(own), crash=found.crash if found and has_reason else own["because"])
 
 
 def ends_of(traces: Traces, process: str) -> Iterator[ProcessEnd]:
