@@ -302,7 +302,7 @@ def _number(traces: Traces, message: str, conditions: list[WhereCondition]) -> i
             "in the topology file"
         )
         raise UserError(f"there is no {message} message{having} in the recordings of this run. {hint}")
-    hint = did_you_mean(message, known) or f" Its nodes handle {', '.join(known)}."
+    hint = did_you_mean(message, known) or (f" Its nodes handle {', '.join(known)}." if known else "")
     raise UserError(f"there is no message of type {message!r} in the recordings of this run.{hint}")
 
 

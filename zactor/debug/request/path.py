@@ -144,14 +144,10 @@ class CriticalPath(PathParts):
         end = self._processes.end_of(turns)
         if end is None:
             self.add(max(floor_ns, turns.now_ns), "unknown", node, detail="its recording lacks this time")
+        elif end.crash and (end.at_ns > turns.now_ns or turns.running is None):  # else a clock has hidden when it died
+            self.add(max(floor_ns, end.at_ns), "way", node, None, _down_text(end))
         elif not end.is_running:
-            self.add(
-                max(floor_ns, end.at_ns),
-                "way" if end.crash else "unknown",
-                node,
-                None,
-                _down_text(end) if end.crash else "",
-            )
+            self.add(max(floor_ns, end.at_ns), "unknown", node)
 
     def _down(self, node: str, floor_ns: int) -> None:
         """Explain the time in which a message could not leave, because its target's process was not running."""
