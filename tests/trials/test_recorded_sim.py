@@ -11,6 +11,7 @@ import pytest
 
 from tests.sim import stage
 from zactor.cli.main import run
+from zactor.cli.selection import note_of
 from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.trials.recorded_sim import run_recorded
@@ -95,5 +96,6 @@ def test_a_trace_has_true_times_though_a_fault_has_set_a_clock(
     assert row["sent_ns"] < row["handled_ns"] <= row["answered_ns"] < row["sent_ns"] + 50_000_000
     assert run(["trace", "Write", "-r", str(tmp_path / "run")]) == 0
     printed = capsys.readouterr()
-    assert re.search(r"TOOK  [01]\.\d{6} s\n", printed.out)
+    (began_s,) = re.findall(r"TOOK  (\d\.\d{6}) s\n", printed.out)
+    assert float(began_s) == pytest.approx((row["sent_ns"] - note_of(tmp_path / "run").wall_ns) / 1e9, abs=0.001)
     assert "+-" not in printed.out
