@@ -13,6 +13,7 @@ from zactor.debug.request.listing import failed_ones, requests_in
 from zactor.debug.request.reading import running_at_end
 from zactor.debug.request.sentences import note_of
 from zactor.debug.run import RunFolder
+from zactor.errors import DiskFull
 from zactor.message import format_id
 from zactor.view.diagram import steps_of
 
@@ -160,3 +161,19 @@ def test_a_turn_without_end_is_own_code_only_if_the_process_was_seen_to_run(tmp_
     run.virtual.logs.append(("info", "a", "process_blocked", fields))
 
     assert run.read(number).reasons[0].part.sort == sort
+
+
+@pytest.mark.parametrize(("how", "fate"), [("full disk", "unknown"), ("cut", "unknown"), ("paused", "lost")])
+def test_a_message_after_the_end_of_a_recording_is_lost_only_if_that_recording_is_whole(tmp_path, how, fate):
+    run = PlantedRun(tmp_path, {"a": "q", "b": "p"})
+    run.work(Plan("a", calls=(Plan("b"),)))
+    if how == "full disk":
+        run.recorders["p"]._stop(DiskFull("No space left on device"))
+    elif how == "cut":
+        run.recorders["p"].close()
+    else:
+        run.virtual.pause("p")
+    number = run.work(Plan("a", "hold b"))
+    run.virtual.on_death()
+
+    assert fates(run.read(number)) == ["answered", fate]

@@ -9,17 +9,20 @@ from __future__ import annotations
 import contextlib
 import functools
 import glob
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.runlog import OLDER, ROTATED, Event, event_in, time_ns
+from zactor.debug.dead_letters import ENDINGS
+from zactor.debug.runlog import OLDER, ROTATED, Event, event_in, own_events, time_ns
 from zactor.errors import UserError
 from zactor.recording.file import (
+    ENDED,
     HEAD_INCARNATION,
     HEAD_PROCESS,
     INPUT,
+    INPUT_TAG,
     KIND,
     MAIL,
     SETTLED,
@@ -29,9 +32,13 @@ from zactor.recording.file import (
     read,
     version_of,
 )
+from zactor.recording.firstfailure import is_first
 from zactor.values.event_names import own_name
 
 VERSIONS_WITHOUT_BOUNDS = ("0.0.", "0.1.", "0.2.", "0.3.")
+
+LAST_RECORDS = 64
+"""So many records at the end of a recording are searched for its last turn, and for the stop of an actor."""
 
 
 class LogStart(NamedTuple):
@@ -83,6 +90,12 @@ class RecordedTimes:
                 life = _Life(recording.head[HEAD_INCARNATION], recording.from_start, path)
                 self._lives.setdefault(recording.head[HEAD_PROCESS], []).append(life)
         self.first_ns = functools.cache(first_turn_ns)
+        self._unrecorded = functools.cache(_unrecorded_end)
+
+    def has_broken_off(self, process: str, at_ns: int) -> bool:
+        """Return whether a process still ran at a time, but its recording had stopped, or was cut before that time."""
+        paths = (life.path for life in self._lives.get(process, ()) if not is_first(life.path))
+        return any(at_ns in self._unrecorded(path) for path in paths)
 
     def whole_since_ns(self, process: str) -> int:
         """Return the time since which the recordings of a process are complete, or 0 if they cover the whole run."""
@@ -117,6 +130,27 @@ def counts_no_mailboxes(folder: Path, process: str) -> bool:
             if head[HEAD_PROCESS] == process and (not version or version.startswith(VERSIONS_WITHOUT_BOUNDS)):
                 return True
     return False
+
+
+def _unrecorded_end(recording: Path) -> range:
+    """Return the times from a recording's last turn to the end of its process, if the recording lacks them."""
+    file = EntrySearch(recording)
+    entries = [entry for _, entry in file.after(file.before(file.end(), LAST_RECORDS))]
+    stamps = (entry[TURN][STAMP] for entry in entries if entry[KIND] in (MAIL, SETTLED, INPUT) and entry[TURN])
+    last_ns = max(stamps, default=0) & WALL_MASK
+    logged = (time_ns(event) for event in logged_ends(recording.parent, file.head[HEAD_PROCESS]))
+    end_ns = min((each for each in logged if each >= last_ns), default=None)
+    if any(entry[KIND] == ENDED for entry in entries):
+        return range(last_ns, end_ns or 1 << 63)
+    has_stopped = any(entry[KIND] == INPUT and entry[INPUT_TAG] == "stop" for entry in entries)
+    return range(0) if has_stopped or file.has_end_mark() else range(last_ns, end_ns or 0)
+
+
+def logged_ends(folder: Path, process: str) -> Iterator[Event]:
+    """Yield the events by which a launcher has noted the ends of a process."""
+    for path in folder.glob("@launcher*.jsonl"):
+        content = path.read_bytes()
+        yield from (event for name in ENDINGS for event in own_events(content, name) if event.get("node") == process)
 
 
 def first_turn_ns(recording: Path) -> int:

@@ -431,6 +431,9 @@ class Traces:
         elif (hop.sent_ns or 0) < self.times.whole_since_ns(process):
             hop.remark = f"not known: {process} has no recording of that time any more"
             hop.is_uncovered = True
+        elif self.trial is None and self.times.has_broken_off(process, hop.sent_ns or 0):
+            hop.remark = f"not known: the recording of {process} breaks off before that time"
+            hop.is_uncovered = True
         elif self.is_running and self.times.restarted_ns(process) <= (hop.sent_ns or 0):
             hop.remark = "not seen to arrive so far"
             hop.is_under_way = True

@@ -14,7 +14,7 @@ from pathlib import Path
 from statistics import median_high
 from typing import NamedTuple
 
-from zactor.debug.dead_letters import ENDINGS
+from zactor.debug.coverage import logged_ends
 from zactor.debug.formatting import Contents, short_name
 from zactor.debug.hops import Hop, encoded_body, wall_ns_of
 from zactor.debug.request.model import NamedMessage
@@ -289,12 +289,9 @@ def ends_of(traces: Traces, process: str) -> Iterator[ProcessEnd]:
         for hit in trial.hits:
             if hit.do == "down" and process in hit.processes:
                 yield ProcessEnd(trial.wall_ns + hit.at_ns, crash="a simulated fault")
-    for path in traces.folder.glob("@launcher*.jsonl"):
-        content = path.read_bytes()
-        for event in (event for name in ENDINGS for event in own_events(content, name)):
-            if event.get("node") == process:
-                because = str(event.get("because"))
-                yield ProcessEnd(time_ns(event), crash=because.partition(";")[0] if is_crash(because) else "")
+    for event in logged_ends(traces.folder, process):
+        because = str(event.get("because"))
+        yield ProcessEnd(time_ns(event), crash=because.partition(";")[0] if is_crash(because) else "")
 
 
 def _is_open(turns: ProcessTurns, message: SeenMessage) -> bool:
