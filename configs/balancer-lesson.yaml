@@ -12,6 +12,7 @@ nodes:
   fast: {kind: ./balancer_lesson.py:Worker, replicas: 2, settings: {takes: 50ms}}
   slow: {kind: ./balancer_lesson.py:Worker, settings: {takes: 200ms}}
 sim:
+  strict: true
   workload: ./balancer_lesson.py:User
   clients: 12
   links: {pool: work}

@@ -14,6 +14,7 @@ nodes:
     links: {peers: kv}
     settings: {machine: kv.store, heartbeat: 200ms, election_timeout: 1s}
 sim:
+  strict: true
   workload: ./consistency_lesson.py:User
   clients: 2
   links: {store: kv}

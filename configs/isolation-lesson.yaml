@@ -9,6 +9,7 @@ vars:
 nodes:
   store: {kind: ./isolation_lesson.py:Store}
 sim:
+  strict: true
   workload: ./isolation_lesson.py:User
   clients: 4
   settings: {steps_max: 3}

@@ -23,6 +23,7 @@ nodes:
     kind: paxos.lesson.learner
     links: {acceptors: acceptor, proposers: [alice, bob]}
 sim:
+  strict: true
   workload: paxos.lesson.workload
   clients: 2
   judges: [paxos.lesson.answers, paxos.lesson.one_value]

@@ -10,6 +10,7 @@ nodes:
     links: {peers: kv}
     settings: {machine: kv.store, heartbeat: 1s, election_timeout: 4s, explain: true}
 sim:
+  strict: true
   workload: kv.workload
   clients: 3
   settings: {groups: 1, rest_ms: 1000}

@@ -13,6 +13,7 @@ nodes:
 processes:
   school: {nodes: [pupil, stamper]}
 sim:
+  strict: true
   workload: ntp.workload
   clients: 2
   settings: {rest_ms: 6000}

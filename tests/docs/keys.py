@@ -202,6 +202,15 @@ KEYS: dict[str, dict[str, Key]] = {
             "The invariants under `settles` must also [become true without further "
             "requests](simulation-rules.md#converge-without-further-requests).",
         ),
+        "strict": Key(
+            "strict: true",
+            "Your checks [hold in any run](simulation-rules.md#strict-trials), so each failure of a short run counts.",
+        ),
+        "down": Key(
+            "down: {store: 1}",
+            "How many replicas of a node may be [down or recovering](simulation-rules.md#limit-the-crashes) at once.",
+            "-",
+        ),
         "sometimes": Key(
             "sometimes: [journal_cut]",
             "Log events that should occur in some runs. A simulation of 100 seeds or more fails if one of these "

@@ -13,6 +13,7 @@ from tests.protocols.bugs import Case
 from zactor.cli.main import run as zactor
 from zactor.sim import runner
 from zactor.sim.bundle import read_bundle
+from zactor.sim.heap import START_NS
 from zactor.sim.light.world import LightNetwork
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.seed import search
@@ -237,6 +238,8 @@ def differing(topology, runs):
         again = []
         runner.run(topology, short.plan, again.append, limit_s=short.result.simulated_s)
         until_ns = log[-1][0] if log else 0
+        if any(fault.do == "slow" for fault in short.plan.faults):  # after the healing, heartbeats hold up answers
+            until_ns = min(until_ns, START_NS + short.plan.for_ns)
         if seen_by_actors(log, until_ns) != seen_by_actors(again, until_ns):
             numbers.append(short.plan.short_run)
     return numbers

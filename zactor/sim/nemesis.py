@@ -15,6 +15,7 @@ from typing import Literal
 
 from zactor.sim.clock import SimClock
 from zactor.sim.disk import Machine
+from zactor.sim.down_limits import DownLimits
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.network import NetworkPath
 from zactor.sim.paths import Bottleneck, SteadyPaths
@@ -326,6 +327,8 @@ class Nemesis:
             worlds += [each for each in others if each.up and self._sim.machines[each.process] in machines]
         if not worlds or not all(self._budget.may_end(world.process, 1) for world in worlds):
             return
+        if not self._budget.down.allow([world.process for world in worlds]):
+            return
         if fault.writing:
             self.struck(fault)
         for world in worlds:
@@ -412,7 +415,7 @@ class FaultBudget:
     """Decides whether a fault may hit some processes. `damaged` has the processes whose data it has let be damaged.
 
     A process must not end so often that the launcher's policy gives the process up. And the durable data of at most
-    `damage` computers may be damaged: in all, or for each node. None sets no limit.
+    `damage` computers may be damaged: in all, or for each node. None sets no limit. The trial's `down` holds, too.
     """
 
     def __init__(self, sim: Simulation, launcher: SimLauncher, damage: int | Mapping[str, int] | None) -> None:
@@ -420,9 +423,12 @@ class FaultBudget:
         self._launcher = launcher
         self._damage = damage
         self.damaged: set[str] = set()
+        self.down = DownLimits(sim, launcher)
 
     def grant(self, fault: Fault, crew: tuple[str, ...], stopped: AbstractSet[str]) -> bool:
         """Book the damage of a fault that may hit `crew` while others are `stopped`. Return False if it may not."""
+        if fault.do in (*ENDINGS, "stop", "full_disk") and not self.down.allow(crew):
+            return False
         if fault.do in ENDINGS:
             return all(self.may_end(each, fault.times) for each in crew)
         topology = self._launcher.topology

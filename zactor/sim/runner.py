@@ -91,6 +91,16 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     stops_clients: bool = False  # whether the clients go at the healing; then only `settles` is checked
 
 
+class SeedWarning(msgspec.Struct, frozen=True, kw_only=True):
+    """The failure of a short run that has not failed its seed. It would, with `key` set to true under `sim`."""
+
+    verdict: Word
+    rule: str
+    because: str
+    short_run: int
+    key: str
+
+
 class SeedResult(msgspec.Struct, kw_only=True):
     """The outcome of a simulated run: the verdict with its reason, the hash of the trace, and counts of what
     happened.
@@ -114,6 +124,7 @@ class SeedResult(msgspec.Struct, kw_only=True):
     has_ended: bool = False  # whether all clients have come to their end, as those of a protocol that decides once
     short_runs: int = 0  # how many the seed has tried after its long run
     short_run: int = 0  # the short run to which the other fields belong, or 0 for the long run
+    warnings: tuple[SeedWarning, ...] = ()
 
 
 def streams_of(seed: int, short_run: int) -> int:

@@ -215,11 +215,14 @@ def _written(annotation: Any) -> Any:
 def _sim() -> Schema:
     drawn = {"anyOf": [_COUNT, {"type": "array", "items": _COUNT}]}
     path = {"between": {"type": "array"}, "delay": _DURATION, "bandwidth": _WORDS["bandwidth"]}
+    down = _object({"at_most": _COUNT, "recovering": _TEXT}, ["at_most"])
     keys = {
         "workload": _TEXT,
         "judges": _TEXTS,
         "settles": _TEXTS,
         "settles_at_rest": {"type": "boolean"},
+        "strict": {"type": "boolean"},
+        "down": {"type": "object", "additionalProperties": {"anyOf": [_COUNT, down]}},
         "sometimes": _TEXTS,
         "clients": {"type": "integer", "minimum": 1},
         "for": _DURATION,

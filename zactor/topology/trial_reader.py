@@ -20,7 +20,7 @@ from zactor.topology.hosts import zone_of
 from zactor.topology.links import complaint
 from zactor.topology.model import REPLICA_COUNT_MAX, Host, NodeSpec
 from zactor.topology.source import SourceTree
-from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, Fault, FaultType, SteadyPath, Trial
+from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, DownLimit, Fault, FaultType, SteadyPath, Trial
 from zactor.topology.values import Values
 from zactor.units import parse_bandwidth, parse_duration
 from zactor.values.words import floats
@@ -60,6 +60,8 @@ class TrialReader:
             "judges": ("judges", self._texts),
             "settles": ("settles", self._texts),
             "settles_at_rest": ("settles_at_rest", self._truth),
+            "strict": ("strict", self._truth),
+            "down": ("down", self._down),
             "sometimes": ("sometimes", self._texts),
             "clients": ("clients", lambda each, path: self._number(each, path, 1, CLIENTS_MAX)),
             "for": ("for_ns", self._duration),
@@ -181,6 +183,23 @@ class TrialReader:
             return self._number(tree, path, 0, REPLICA_COUNT_MAX)
         entries = self._values.mapping(tree, path, self._nodes)
         return {name: self._number(entry, join(path, name), 0, REPLICA_COUNT_MAX) for name, entry in entries.items()}
+
+    def _down(self, tree: SourceTree, path: str) -> dict[str, DownLimit]:
+        def count(each: SourceTree, where: str) -> int:
+            return self._number(each, where, 0, REPLICA_COUNT_MAX)
+
+        readers: dict[str, tuple[str, Reader]] = {
+            "at_most": ("at_most", count),
+            "recovering": ("recovering", self._text),
+        }
+        found = {}
+        for name, entry in self._values.mapping(tree, path, self._nodes).items():
+            where = join(path, name)
+            if not isinstance(entry.value, dict):
+                found[name] = DownLimit(count(entry, where))
+            elif "at_most" in (entries := self._values.mapping(entry, where, readers, ["at_most"])):
+                found[name] = DownLimit(**_read_fields(entries, where, readers))
+        return found
 
     def _operators(self, tree: SourceTree, path: str) -> dict[str, tuple[str, ...]]:
         entries = self._values.mapping(tree, path, self._nodes)

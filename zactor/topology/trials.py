@@ -161,12 +161,21 @@ class SteadyPath(msgspec.Struct, frozen=True, kw_only=True):
     bits_per_s: int = 0
 
 
+class DownLimit(msgspec.Struct, frozen=True):
+    """How many replicas of a node may be down at once. One whose attribute `recovering` is true counts as down."""
+
+    at_most: int
+    recovering: str = ""
+
+
 class Trial(msgspec.Struct, frozen=True, kw_only=True):
     """The settings of a simulation: clients of `workload` run under faults for `for_ns`, and go on without faults.
 
     - `judges`: judges of histories, and invariants.
     - `settles`: invariants that must hold only at the end, when all faults are undone and the clients have gone.
     - `settles_at_rest`: whether they must also come to hold if no client sends anything after the healing.
+    - `strict`: whether the checks hold in any run, also in a short one that has faults from its first moment.
+    - `down`: the limit on the replicas that are down or recovering, by node.
     - `sometimes`: log events that a campaign of some size must see.
     - `replicas`: the range from which the number of a node's replicas is drawn.
     - `damage`: how many instances may lose durable data, in all or by node. None is no limit.
@@ -206,3 +215,5 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     paths: tuple[SteadyPath, ...] = ()
     bounds: dict[str, tuple[int, ...]] = {}
     settles_at_rest: bool = False
+    strict: bool = False
+    down: dict[str, DownLimit] = {}

@@ -49,6 +49,7 @@ class Campaign:
         self._recorded = 0
         self._has_warned = False
         self._doubts: set[str] = set()  # the sorts that were reported
+        self._warned: dict[tuple[str, str], int] = {}  # the first seed with a warning, by its rule and its key
         self._as_json = as_json
         self._shows_changes = not as_json  # only for the first failure, since that replays several actors
         self.summary = CampaignSummary()
@@ -67,6 +68,8 @@ class Campaign:
             say(report.warning)
         for doubt in report.doubts:
             self._warn_of(doubt)
+        for warning in result.warnings:
+            self._warned.setdefault((warning.rule, warning.key), result.seed)
         if result.verdict in FAILURES:
             self._keep(report.plan, result)
         elif self._record == "full":
@@ -129,6 +132,12 @@ class Campaign:
         if not self._as_json and (summary.count > 1 or summary.coverage.lines):
             for line in summary.lines() if summary.count > 1 else coverage_lines(summary.coverage):
                 sys.stdout.write(f"{line}\n")
+        if self._warned and not self._as_json:
+            finds = [
+                f"seed {seed} broke {rule}, which counts only with `{key}: true` under `sim`"
+                for (rule, key), seed in self._warned.items()
+            ]
+            sys.stdout.write(f"warning: {'; '.join(finds)}\n")
         if any(summary.verdicts[word] for word in FAILURES):
             return VIOLATION
         if summary.count >= MANY_SEEDS and summary.never_seen():

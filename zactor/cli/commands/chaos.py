@@ -61,6 +61,8 @@ def chaos(
         runner.check(topology)
     for warning in runner.trial_warnings(topology):
         say(warning)
+    if runner.trial_of(topology).down:
+        say("sim.down: only `zactor sim` keeps this limit; write a `nemesis` if more crashes would fail the trial")
     os.environ.clear()  # the nodes do not get what those imports have set
     os.environ.update(before)
     tell: Say = _nothing if as_json else _show

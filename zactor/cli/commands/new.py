@@ -280,6 +280,38 @@ def test_nothing_is_counted_twice_whatever_happens(simulated: Simulated) -> None
     for name in ("counter/0", "counter/1"):
         assert 10 <= simulated.actor(name).total <= 15
 ''',
+    "MODULE_trial.py": '''"""The clients of `zactor sim trial.yaml`."""
+
+from zactor import Failure, Refs, Workload
+
+from MODULE import Add
+
+
+class Adder(Workload):
+    """Adds to any counter, and checks the answer."""
+
+    counters: Refs[Add]
+
+    async def run(self) -> None:
+        while True:
+            operation = self.invoke("add", 1)
+            try:
+                total = await self.ask(self.rng.choice(self.counters), Add())
+            except Failure as failure:
+                self.unknown(operation, failure)
+            else:
+                self.answered(operation, total)
+                if total <= 10:
+                    self.bad_answer(f"a counter began with 10, and has {total} after an addition")
+            await self.sleep(0.1)
+''',
+    "trial.yaml": """\
+# The same nodes in the simulator, which searches for faults that break them.
+include: topology.yaml
+sim:
+  workload: ./MODULE_trial.py:Adder
+  strict: true  # the checks hold in any run, however short it is, and however early its faults come
+""",
     "MODULE_web.py": '''"""An app of FastAPI in front of the actors."""
 
 from fastapi import FastAPI
@@ -340,6 +372,7 @@ A front and two counters, to begin with: `MODULE.py` has the messages and the ac
     PYTHON -m pytest                       # in virtual time, in one process
     PYTHON -m pytest --zactor-seeds 100    # under faults that 100 seeds draw
     PYTHON -m mypy
+    ZACTOR sim trial.yaml --seeds 1..10    # with clients, and a search for the faults that do harm
     ZACTOR up --watch                      # in processes that load each save; then, in a second terminal:
     ZACTOR ask front AddToAll amount=5
 

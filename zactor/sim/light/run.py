@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from zactor.errors import UserError
 from zactor.sim.bounds import tiny
 from zactor.sim.light.world import LightSimulation
@@ -77,6 +79,11 @@ class LightRun(TrialRun):
         super().__init__(classes, plan, **options)
         self._events_max = events_max
 
+    @property
+    def plan(self) -> SeedPlan:
+        """The plan of the run, without the faults of its adversary."""
+        return self._plan
+
     def _new_simulation(self, seed: int) -> LightSimulation:
         return LightSimulation(seed, self._plan.knobs, self._topology.peer_timeout_ns)
 
@@ -93,6 +100,42 @@ class LightRun(TrialRun):
         self._run_until(end_ns)
         if self._sim.wakings >= self._sim.wakings_max:
             raise TrialEnd("unknown", "the run was stopped at its event limit")
+
+
+class HealedRun(LightRun):
+    """A light run whose faults end after `events_max` events, if their time is not over before.
+
+    `end_faults` then stops the adversary, and returns the time of the healing, which may take `healing_events` more.
+    Afterwards `plan` has that time, and `events_before` counts the events up to it.
+    """
+
+    events_before: int | None = None
+
+    def __init__(
+        self,
+        classes: TrialClasses,
+        plan: SeedPlan,
+        events_max: int,
+        healing_events: int,
+        end_faults: Callable[[], int],
+        **options: Any,
+    ) -> None:
+        super().__init__(classes, plan, events_max, **options)
+        self._healing_events = healing_events
+        self._end_faults = end_faults
+
+    def _endure(self) -> None:
+        sim = self._sim
+        began_ns = sim.now_ns
+        self._run_until(began_ns + self._plan.for_ns)
+        self.events_before = sim.inputs()
+        sim.wakings_max = sim.wakings + self._healing_events
+        end_ns = self._end_faults()
+        self._plan = replace(self._plan, for_ns=end_ns - began_ns)
+        joining = [client for (client,) in sim.forget(lambda event, _: event == self._join)]
+        for client in sorted(joining, key=self._clients.index):
+            sim.push(end_ns, self._join, client)
+        self._step(end_ns)
 
 
 class UnhealedRun(LightRun):

@@ -43,6 +43,12 @@ CRASH_FACTORS = (0, 0, 1, 3)
 RARE_NS = 2 * SECOND_NS
 """A cue that has not been seen for so long has the full chance of a split, or of a fault of a node."""
 
+MOVE_NS = 10
+"""A move takes effect within so much time of its cause."""
+
+AFTER_RARE_EVENTS = (0, 1, 3, 8)
+"""The events between a rare message and the healing. With none, the message is still on its way."""
+
 
 class Opponents(NamedTuple):
     """The facts of a topology that each of its adversaries needs."""
@@ -102,6 +108,7 @@ class LightAdversary:
         self._node_faults: list[Fault] = []
         self._orders: set[tuple[LightCue, LightCue]] = set()
         self._answers = 0
+        self._closing_events = tactics.closing_events
         self.began_ns = 0
         self.has_seen_message = False
 
@@ -124,7 +131,7 @@ class LightAdversary:
         self.began_ns = sim.now_ns
         self._end_ns = sim.now_ns + self._tactics.span_ns
         self._first_ns = self._end_ns if self._tactics.warms_up else sim.now_ns + self._calm_ns
-        self._last_ns = self._end_ns - 10  # a move takes effect some nanoseconds after its cause
+        self._last_ns = self._end_ns - MOVE_NS
         sim.network.on_parcel = self._on_parcel
         sim.on_sync = self._on_sync if self._tactics.sync_crash_chance else None
         sim.listen.append(self._on_log)
@@ -134,6 +141,17 @@ class LightAdversary:
 
     def _count_events_from_now(self) -> None:
         self._sim.wakings_max = self._sim.wakings + self._tactics.events
+
+    def end_faults(self) -> int:
+        """Make no further move, and return the earliest time for the healing."""
+        sim = self._sim
+        if sim.now_ns < self._last_ns:
+            self._last_ns = sim.now_ns
+            self._end_ns = sim.now_ns + MOVE_NS
+            sim.forget(lambda event, _: event in (self._begin_split, self._count_events_from_now))
+            self._holds.release_all()
+            sim.push(self._end_ns, self._stop)
+        return self._end_ns
 
     def _stop(self) -> None:
         self._sim.network.on_parcel = None
@@ -165,7 +183,7 @@ class LightAdversary:
         now_ns, _, node, event, _ = log
         if event == ANSWERED:
             self._answers += 1
-            if self._answers == WARM_ANSWERS and self._tactics.warms_up:
+            if self._answers == WARM_ANSWERS and self._tactics.warms_up and now_ns < self._last_ns:
                 self._first_ns = max(now_ns, self.began_ns + self._calm_ns)
                 self._sim.push(self._first_ns, self._count_events_from_now)
         elif now_ns < self._end_ns and node in self._victims:
@@ -199,6 +217,10 @@ class LightAdversary:
         habit.seen_ns = now_ns
         if not self._first_ns <= now_ns < self._last_ns:
             return
+        sim = self._sim
+        if 0 < sim.wakings_max - sim.wakings < self._closing_events and self._bits(30) * RARE_NS < CERTAIN * unseen_ns:
+            self._closing_events = 0
+            sim.wakings_max = sim.wakings + self._rng.pick(AFTER_RARE_EVENTS)
         if unseen_ns and (habit.split or habit.other):  # a broadcast counts once
             habit.count += 1
             unseen_ns = RARE_NS // habit.count if self._tactics.tires else min(unseen_ns, RARE_NS)

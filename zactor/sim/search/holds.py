@@ -52,6 +52,11 @@ class PathHolds:
         if hold is not None:
             self.hold(path, 0, loses=hold.loses)
 
+    def release_all(self) -> None:
+        """End all holds now."""
+        for path in self._holds:
+            self.release(path)
+
     def cut(self, path: LightPath) -> None:
         """Break the connection of a path, and so lose what is on its way in both directions."""
         if self._may_cut:

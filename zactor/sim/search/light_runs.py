@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 
 from msgspec.structs import replace
 
 from zactor.sim import runner, swarm
 from zactor.sim.heap import MILLISECOND_NS, Heap, IntegerRng
-from zactor.sim.light.run import LightRun, UnhealedRun, light_bounds
+from zactor.sim.light.run import HealedRun, LightRun, UnhealedRun, light_bounds
 from zactor.sim.runner import SeedPlan, TrialClasses
 from zactor.sim.search.adversary import LightAdversary, opponents_in
 from zactor.sim.search.short_runs import BOOT_NS, ShortRun, slow_answers
@@ -25,10 +24,11 @@ COST_PERCENT = 90
 """The time of an event of a light run, compared with that of a long run."""
 
 HEALING_EVENTS = 1500
-"""A light run that heals is given up after so many events more than its tactics have."""
+"""The usual number of events after which a healing is given up."""
 
-HEALING_PERCENT_MAX = 40
-"""The most of all cost that goes to runs which heal. A protocol may take long to settle."""
+HEALING_PERCENT_MAX = 12
+SETTLING_PERCENT_MAX = 35
+"""The most of all cost that goes to healings: usually, and if some checks need a healing."""
 
 WARMING_NS = 2000 * MILLISECOND_NS
 WARMING_EVENTS = 2000
@@ -57,11 +57,13 @@ class LightRuns:
         self.stops_clients = bool(self._trial.settles)  # whether some runs stop their clients at the healing
         self._has_changes = False
         self._warming_chance = 0  # faults from the start would keep a slow protocol from ever working
-        self._costs: Counter[bool] = Counter()  # by whether the runs have healed
+        self.healing_events = weight * HEALING_EVENTS
+        self._cost = 0
+        self._healing_cost = 0
         self.has_datagrams = False
 
     def run(self, number: int, *, starts_calmly: bool, listen: Callable[[Log], None] | None = None) -> ShortRun:
-        """Draw the light run `number`, and run it. Its plan has the faults only after a violation, or with `listen`.
+        """Draw the light run `number`, and run it. Its plan has the faults only after a failure, or with `listen`.
 
         With `starts_calmly`, the run begins as each long run does.
         """
@@ -71,14 +73,15 @@ class LightRuns:
     def _run(self, number: int, listen: Callable[[Log], None] | None, *, starts_calmly: bool) -> ShortRun:
         streams = Heap(runner.streams_of(self._long_plan.seed, number))
         rng = IntegerRng(streams.stream("tactics"))
-        is_first = not self._costs
+        is_first = not self._cost
         if is_first:
             self._has_changes = self._nodes_talk_alone(rng)
-        may_heal = not is_first and 100 * self._costs[True] <= HEALING_PERCENT_MAX * self._costs.total()
-        stops_clients = may_heal and self.stops_clients and rng.percent(20)
-        heals = stops_clients or (may_heal and rng.percent(self._healing_chance()))
+        stops_clients = not is_first and self.stops_clients and rng.percent(20)
+        lot = 100 if is_first else rng.below(100)
         calm_ns = swarm.FIRST_NS if starts_calmly else 0
         tactics = WATCHING if is_first else draw_tactics(rng, has_changes=self._has_changes)
+        heals = lot < self._healing_chance(tactics)
+        stops_clients = stops_clients and heals
         tactics = self._fitted(tactics, rng, calm_ns, heals=heals)
         if stops_clients:  # replicas differ in the end only if their last messages were lost
             tactics = tactics._replace(hold_chance=max(tactics.hold_chance, 25), wait_chance=0, cut_chance=100)
@@ -89,8 +92,17 @@ class LightRuns:
             clocks = swarm.Clocks(self._opponents.targets.clocks, self._trial.ppm)
             plan = replace(plan, faults=(*plan.faults, *swarm.draw_clocks(streams.stream("clocks"), clocks)))
         adversary = LightAdversary(self._opponents, tactics, rng, calm_ns)
+        run: LightRun
         if heals:
-            run = LightRun(self._classes, plan, events, listen=listen, adversary=adversary)
+            run = HealedRun(
+                self._classes,
+                plan,
+                events,
+                self.healing_events,
+                adversary.end_faults,
+                listen=listen,
+                adversary=adversary,
+            )
         else:
             judges = self.unhealed_judges
             run = UnhealedRun(self._classes, plan, events, judges, listen=listen, adversary=adversary)
@@ -100,22 +112,24 @@ class LightRuns:
         if is_first and result.operations < WARM_ANSWERS and not result.has_ended:
             self._warming_chance = 70
         self.has_datagrams |= any(world.udp_ports for world in sim.worlds)
-        if result.verdict == "violation" or listen is not None:
-            plan = _with_faults(plan, adversary.faults(), sim.now_ns - adversary.began_ns)
+        if result.verdict in ("violation", "stuck") or listen is not None:
+            plan = _with_faults(run.plan, adversary.faults(), sim.now_ns - adversary.began_ns)
         cost = (result.events + START_EVENTS * len(sim.worlds)) * COST_PERCENT // 100
-        self._costs[heals] += cost
+        self._cost += cost
+        if isinstance(run, HealedRun) and run.events_before is not None:
+            self._healing_cost += (result.events - run.events_before) * COST_PERCENT // 100
         return ShortRun(plan, result, adversary.reached, cost, heals)
 
     def _fitted(self, tactics: Tactics, rng: IntegerRng, calm_ns: int, *, heals: bool) -> Tactics:
         """Give drawn tactics the time and the events that this trial and this run need."""
-        span_ns = tactics.span_ns
-        events = tactics.events
-        if heals:  # its time limits it, and not its events
-            span_ns = min(span_ns, rng.between(1, 6) * tactics.scale_ns)
-            events += HEALING_EVENTS
+        events = self._weight * tactics.events
+        closing_events = tactics.events // 5 if heals else 0
+        if heals and self._needs_healing:  # later faults and requests might repair what these checks look for
+            events = min(events, events * rng.between(10, 150) // 100)
         warms_up = rng.percent(self._warming_chance)
-        span_ns += calm_ns + (WARMING_NS if warms_up else 0)
-        return tactics._replace(span_ns=span_ns, events=self._weight * events, warms_up=warms_up)
+        span_ns = tactics.span_ns + calm_ns + (WARMING_NS if warms_up else 0)
+        events += closing_events
+        return tactics._replace(span_ns=span_ns, events=events, warms_up=warms_up, closing_events=closing_events)
 
     def _nodes_talk_alone(self, rng: IntegerRng) -> bool:
         """Make a run without clients and faults, and return whether a node sends a message in it."""
@@ -125,12 +139,21 @@ class LightRuns:
         UnhealedRun(self._classes, plan, events, (), adversary=adversary).run()
         return adversary.has_seen_message
 
-    def _healing_chance(self) -> int:
-        """Return the percentage of the runs that heal. Some checks need that; else it only shows a further state."""
+    @property
+    def _needs_healing(self) -> bool:
         classes = self._classes
-        if classes.workload.last_client or len(self.unhealed_judges) < len(classes.judges):
-            return 30
-        return 10 if classes.judges or classes.settles else 0
+        return bool(classes.settles or classes.workload.last_client) or len(self.unhealed_judges) < len(classes.judges)
+
+    def _healing_chance(self, tactics: Tactics) -> int:
+        """Return the chance in percent that a run heals. A healing pays most after a run with many events."""
+        percent_max = SETTLING_PERCENT_MAX if self._needs_healing else HEALING_PERCENT_MAX
+        if 100 * self._healing_cost > percent_max * self._cost:
+            return 0
+        if self._needs_healing:
+            return 80
+        if self._trial.strict or self._classes.judges:
+            return min(100, tactics.events // 12)
+        return 0
 
     def _draw_plan(self, rng: IntegerRng, tactics: Tactics, calm_ns: int) -> SeedPlan:
         fewest = swarm.fewest_clients(self._trial)

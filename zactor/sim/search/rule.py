@@ -1,5 +1,7 @@
 """The rule against false alarms: a violation counts unless its check relies on something that each long run has.
 
+A trial with `strict` has no such check, and needs none of this.
+
 A user's judge, or a check in a workload, was written and tried with long runs. There all clients begin together, the
 first half second has no faults, and the faults last for the trial's `for`. Such code may rely on that, as on a first
 deposit. So its violation in a short run is run again with all of that, and that run is reported.
@@ -23,6 +25,7 @@ from msgspec.structs import replace
 from zactor.judges.workload import INVOKED
 from zactor.plugins import registry
 from zactor.sim import runner, swarm
+from zactor.sim.heap import SECOND_NS
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.seen import complaining_client, is_uncaught_failure
@@ -65,12 +68,27 @@ def counting_run(
         return failed
     for calm in _with_calm_start(plan) if has_calm_start else (plan,):
         if calm == plan or is_find(run(calm)):  # this run is cheap, and often enough
-            whole = replace(calm, for_ns=max(calm.for_ns, trial.for_ns))
-            if is_find(found := run(whole)):
-                return whole, found
-    whole = replace(plan, for_ns=max(plan.for_ns, trial.for_ns))
-    if may_rely and has_calm_start and is_find(found := run(whole)) and not _relies_on_start(topology, plan, run):
-        return whole, found
+            whole = _at_full_length(topology, calm, run)
+            if whole is not None:
+                return whole
+    whole = _at_full_length(topology, plan, run) if may_rely and has_calm_start else None
+    return None if whole is None or _relies_on_start(topology, plan, run) else whole
+
+
+def _at_full_length(topology: Topology, plan: SeedPlan, run: Callable[[SeedPlan], SeedResult]) -> Failed | None:
+    """Run a plan for the time of a long run, and return that run if it has a violation.
+
+    A long run goes on until it has enough operations, and a check of the whole history may rely on their number.
+    """
+    trial = runner.trial_of(topology)
+    for_ns = max(plan.for_ns, trial.for_ns)
+    longest_ns = runner.LONGEST * trial.for_ns if trial.for_ns >= runner.ENOUGH_S * SECOND_NS else for_ns
+    while is_find(found := run(whole := replace(plan, for_ns=for_ns))):
+        is_after_healing = found.simulated_s * SECOND_NS >= for_ns
+        has_too_few = found.operations < runner.ENOUGH_OPERATIONS and not found.has_ended
+        if for_ns >= longest_ns or not (is_after_healing and has_too_few):
+            return whole, found
+        for_ns = min(2 * for_ns, longest_ns)
     return None
 
 

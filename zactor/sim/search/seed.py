@@ -1,8 +1,8 @@
 """Runs the short runs of a seed, after its long run has found nothing, until one fails or the budget is spent.
 
 The short runs are light runs where the topology allows that. The budget counts events and not seconds, so a seed has
-the same outcome on every computer. Only a violation counts, and only if an ordinary run of its plan shows it, too.
-Whether the clients go on is the long run's question, and so a short run that takes too long is given up.
+the same outcome on every computer. A failure counts only if an ordinary run of its plan shows it, too. Unless the
+trial is strict, it must be a violation that passes `rule.py`, and other failures are warnings.
 """
 
 from __future__ import annotations
@@ -16,13 +16,17 @@ from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.sim.bounds import tiny
 from zactor.sim.escapes import guarded
+from zactor.sim.heap import SECOND_NS
 from zactor.sim.light.run import lack_of, light_bounds
-from zactor.sim.runner import SeedPlan, SeedResult
+from zactor.sim.runner import SeedPlan, SeedResult, SeedWarning
 from zactor.sim.search.light_runs import LightRuns
+from zactor.sim.search.outages import draw_outage
 from zactor.sim.search.rule import Failed, counting_run, is_find
 from zactor.sim.search.set_up import has_set_up
 from zactor.sim.search.short_runs import ShortRun, run_short
 from zactor.sim.search.storm import CuePair
+from zactor.sim.search.ticking import ticking_clocks
+from zactor.sim.shrink import is_same_failure
 from zactor.topology.model import Topology
 
 BUDGET_PERCENT = 70
@@ -43,9 +47,15 @@ ENDED_RUNS_MAX = 400
 VAIN_CHECKS_MAX = 4
 """So often a seed pays for ordinary runs that end in no report: for each rule, and for light runs as a whole."""
 
+OUTAGE_EVERY = 3
+"""One of so many seeds has an outage, and so does each seed with that depth."""
+
+_IF_STRICT = ". If your checks must hold in any run, write `strict: true` under `sim`"
+NEEDS_SHORT_FAULTS = "in a run with a fault that lasted for most of `for`" + _IF_STRICT
+NEEDS_CALM_TO_RECOVER = "in a short run that made no progress after its faults had ended" + _IF_STRICT
 NEEDS_LONG_RUN = (
     "in a short run, but not when that run was repeated at full length and with no faults at its start. Either your"
-    " check works only under those conditions, or the short run has found a bug"
+    " check works only under those conditions, or the short run has found a bug" + _IF_STRICT
 )
 NEEDS_TRAFFIC = (
     "in a run whose clients stopped as soon as the faults ended. This is no bug if your protocol needs further requests"
@@ -59,6 +69,14 @@ class DoubtfulFailure(NamedTuple):
     plan: SeedPlan
     result: SeedResult
     because: str
+    key: str = "strict"  # the key of the trial with which it would count
+
+    def warning(self) -> SeedWarning:
+        """Return this failure as it stands in the result of its seed."""
+        run = self.result
+        return SeedWarning(
+            verdict=run.verdict, rule=run.rule, because=run.because, short_run=run.short_run, key=self.key
+        )
 
 
 class SeedOutcome(NamedTuple):
@@ -87,6 +105,7 @@ def search(
         return SeedOutcome(plan, result)
     runs = _ShortRuns(topology, plan, result)
     budget = result.events * BUDGET_PERCENT // 100
+    has_outage = plan.seed % OUTAGE_EVERY == 0 or max(depth, light_depth or 0) >= OUTAGE_EVERY
     warning = ""
     failed = None
     try:
@@ -96,13 +115,15 @@ def search(
                 failed = runs.try_light()
         while failed is None and runs.lack and runs.has_more(budget * depth):
             failed = runs.try_storm()
+        if failed is None and has_outage:
+            failed = runs.try_outage()
     except UserError as problem:  # a judge or an invariant has raised; the long run did not mind
         warning = f"seed {plan.seed} skips its remaining short runs after an error in short run {runs.count}: {problem}"
     if failed is not None:
         plan, result = failed
     elif result.has_ended and result.verdict == "idle" and runs.count_together():
         result = replace(result, verdict="ok", because="")
-    result = replace(result, short_runs=runs.count)
+    result = replace(result, short_runs=runs.count, warnings=tuple(each.warning() for each in runs.doubts.values()))
     return SeedOutcome(plan, result, frozenset(runs.reached), warning, tuple(runs.doubts.values()), runs.lack)
 
 
@@ -111,11 +132,17 @@ class _ShortRuns:
 
     def __init__(self, topology: Topology, long_plan: SeedPlan, long_run: SeedResult) -> None:
         self._topology = topology
+        self._trial = runner.trial_of(topology)
+        self._long_plan = long_plan
         self._long_run = long_run
         weight = long_run.events // (USUAL_EVENTS * max(long_run.operations, 1))
         self._light = LightRuns(topology, long_plan, min(max(weight, 1), WEIGHT_MAX))
+        self._events_max = max(long_run.events, EVENTS_MIN)
+        if self._trial.strict:  # a stuck run shows only after the whole time of `heal`
+            self._events_max *= 2 + self._trial.heal_ns // max(self._trial.for_ns, SECOND_NS)
+            self._light.healing_events = self._events_max
         self._decides_once = long_run.has_ended and long_run.verdict == "idle"
-        self._starts_calmly = has_set_up(topology, long_plan)
+        self._starts_calmly = not self._trial.strict and has_set_up(topology, long_plan)
         self._spent = 0
         self._vain_checks: Counter[str] = Counter()  # by rule; under "" the finds that an ordinary run did not show
         self._operations = long_run.operations
@@ -147,9 +174,28 @@ class _ShortRuns:
     def try_storm(self) -> Failed | None:
         """Run the next short run in a storm, and return the run to report if it shows a bug."""
         self.count += 1
-        events_max = max(self._long_run.events, EVENTS_MIN)
         seed = self._long_run.seed
-        return self._examine(run_short(self._topology, seed, self.count, events_max, sets_up=self._starts_calmly))
+        return self._examine(run_short(self._topology, seed, self.count, self._events_max, sets_up=self._starts_calmly))
+
+    def try_outage(self) -> Failed | None:
+        """Run an outage, and return it if it fails a strict trial. Any other trial may count on shorter faults."""
+        plan = draw_outage(self._topology, self._long_plan, self.count + 1)
+        if plan is None:
+            return None
+        self.count += 1
+        result = self._run(plan)
+        if not self._is_failure(result):
+            return None
+        if self._trial.strict:
+            return plan, result
+        self._doubt(plan, result, NEEDS_SHORT_FAULTS)
+        return None
+
+    def _is_failure(self, result: SeedResult) -> bool:
+        return result.verdict == "stuck" or is_find(result) or (self._trial.strict and result.verdict == "violation")
+
+    def _doubt(self, plan: SeedPlan, result: SeedResult, because: str, key: str = "strict") -> None:
+        self.doubts.setdefault(because, DoubtfulFailure(plan, result, because, key))
 
     def _examine(self, short: ShortRun) -> Failed | None:
         self._spent += short.cost
@@ -157,23 +203,34 @@ class _ShortRuns:
         self._in_flight += short.result.in_flight
         self._acted.update(short.result.acted)
         self.reached |= short.reached
-        if not is_find(short.result) or self._vain_checks[short.result.rule] >= VAIN_CHECKS_MAX:
+        if not self._is_failure(short.result) or self._vain_checks[short.result.rule] >= VAIN_CHECKS_MAX:
             return None
         plan = short.plan
         result = self._run(plan)  # without the adversary, as the failure's file will run
-        if not is_find(result):
+        if not self._is_failure(result):
             self._note_unconfirmed(short)
             return None
-        trial = runner.trial_of(self._topology)
+        if plan.knobs.is_instant:
+            with ticking_clocks():
+                if not is_same_failure(self._run(plan), result):
+                    self.lack = "an actor needs time to pass between two of its turns"
+                    return None
+        trial = self._trial
         if plan.stops_clients and result.rule in trial.settles and not trial.settles_at_rest:
             self._light.stops_clients = False
-            self.doubts.setdefault(NEEDS_TRAFFIC, DoubtfulFailure(plan, result, NEEDS_TRAFFIC))
+            self._doubt(plan, result, NEEDS_TRAFFIC, "settles_at_rest")
+            return None
+        if trial.strict:
+            return plan, result
+        if result.verdict == "stuck":
+            self._vain_checks[result.rule] = VAIN_CHECKS_MAX
+            self._doubt(plan, result, NEEDS_CALM_TO_RECOVER)
             return None
         failed = counting_run(self._topology, (plan, result), self._run, has_calm_start=not self._decides_once)
         if failed is None:
             self._starts_calmly = not self._decides_once  # a real bug will show in such runs, too
             self._vain_checks[result.rule] += 1
-            self.doubts.setdefault(NEEDS_LONG_RUN, DoubtfulFailure(plan, result, NEEDS_LONG_RUN))
+            self._doubt(plan, result, NEEDS_LONG_RUN)
         return failed
 
     def _note_unconfirmed(self, short: ShortRun) -> None:

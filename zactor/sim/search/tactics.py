@@ -20,7 +20,7 @@ class Tactics(NamedTuple):
 
     scale_ns: int  # a guess of the protocol's timeouts: a fault lasts for up to three times as long
     span_ns: int  # how long the faults last
-    events: int  # an unhealed run ends after so many
+    events: int  # the faults end after so many
     latency_ns: int
     # Clients.
     early_clients: int  # how many begin at once, if the trial has so many
@@ -50,6 +50,8 @@ class Tactics(NamedTuple):
     other_chance: int = 0  # that the sender or the receiver gets any fault of a node, and perhaps a second one
     node_faults_max: int = 20
     sync_chance: int = 10  # that the syncs of this run take time, in which a node can crash or get further messages
+    # The healing.
+    closing_events: int = 0  # among so many last events, a rare message ends the faults
 
 
 WATCHING = Tactics(SECOND_NS, span_ns=3 * SECOND_NS, events=400, latency_ns=10 * MILLISECOND_NS, early_clients=4)
