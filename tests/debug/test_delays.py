@@ -20,7 +20,16 @@ from zactor.recording.file import read
 
 pytestmark = pytest.mark.costly
 
-KINDS = ("sleep", "code", "thread", "sync", "mailbox", "busy", "way")
+WORDS = {
+    "sleep": "in a sleep at {}, in Work(",
+    "code": "in own code at {}, in Work(",
+    "thread": "in a thread at {}, running slow_library(), for Work(",
+    "sync": "in a disk sync at {}, for Work(",
+    "mailbox": "waiting at {}, behind hold() (planted.py:",
+    "busy": "waiting for the process of {}, behind burn() of neighbour (planted.py:",
+    "way": "on the way to {}",
+}
+KINDS = tuple(WORDS)
 
 
 def culprit(request):
@@ -71,6 +80,7 @@ def test_a_planted_delay_is_named_with_its_kind_and_place(tmp_path, seed):
     request = run.read(number)
 
     assert culprit(request) == (kind, victim, {"mailbox": "hold", "busy": "burn", "way": None}.get(kind, "Work"))
+    assert WORDS[kind].format(victim) in reason_text(request.reasons[0])
     (listed,) = kinds_of(requests_in(run.traces()))
     assert (listed.count, listed.slowest.id) == (2, number)
     assert listed.slowest.span_ns == pytest.approx(request.end_ns - request.start_ns, abs=10**6)
@@ -259,3 +269,30 @@ def test_no_single_message_is_blamed_for_the_time_of_its_batch(tmp_path):
     run.client.say("a", Item())
 
     assert "own code at a, in the batch with Item()" in reason_text(run.read(run.ask("a", Item())).reasons[0])
+
+
+def test_waits_behind_two_handlers_are_two_reasons(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    run.client.say("a", Worker.hold())
+    run.client.say("a", Work(plan=Plan("a", "sleep", "sleep")))
+
+    reasons = run.read(run.work(Plan("a"))).reasons[:2]
+
+    assert [(each.part.message.name, round(each.span_ns / DELAY_NS)) for each in reasons] == [("Work", 2), ("hold", 1)]
+
+
+def test_an_ask_that_a_blocked_process_has_not_read_names_the_blocking_handler(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "q", "b": "p"})
+    run.work(Plan("a", calls=(Plan("b"),)))
+    path = tmp_path / "p.1.rec"
+    while_blocked = []
+    run.virtual.on_death = lambda: while_blocked.append(path.read_bytes())
+    blocker = run.work(Plan("b", "die"), 0.1)
+    run.virtual.pause("p")
+    number = run.work(Plan("a", calls=(Plan("b"),)), 7)
+    path.unlink()
+    path.write_bytes(while_blocked[0])
+
+    part = run.read(number, run.traces(is_trial=True)).reasons[0].part
+
+    assert (part.sort, part.message.id) == ("mailbox", blocker)

@@ -177,3 +177,12 @@ def test_a_message_after_the_end_of_a_recording_is_lost_only_if_that_recording_i
     run.virtual.on_death()
 
     assert fates(run.read(number)) == ["answered", fate]
+
+
+def test_a_tell_whose_handler_hangs_is_still_running(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    run.client.say("a", Work(plan=Plan("a", "hang")))
+    run.virtual.run(seconds=1)
+    traces = run.traces(is_trial=True)
+
+    assert fates(run.read(traces.last_of("Work"), traces)) == ["running"]

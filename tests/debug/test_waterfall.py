@@ -10,7 +10,7 @@ from tests.debug.planted import Plan, PlantedRun, Worker
 from zactor.cli.commands.trace import trace
 from zactor.cli.request_diagram import steps_of_request
 from zactor.cli.waterfall import WaterfallText
-from zactor.debug.request.folding import folded, unfolded
+from zactor.debug.request.folding import folded, shared_node, unfolded
 from zactor.debug.run import RunFolder
 from zactor.view.diagram import as_text
 
@@ -87,3 +87,27 @@ def test_the_list_of_requests_fits_columns_in_a_pipe(tmp_path, monkeypatch, caps
     trace(run=str(tmp_path))
 
     assert max(map(len, capsys.readouterr().out.splitlines())) <= 50
+
+
+def test_a_deep_message_is_shown_with_its_first_cause_and_its_nearest_ones(tmp_path):
+    run = PlantedRun(tmp_path, {f"n{index}": "p" for index in range(10)})
+    plan = Plan("n9")
+    for index in reversed(range(9)):
+        plan = Plan(f"n{index}", calls=(plan,))
+    last = run.read(run.work(plan)).messages[-1]
+
+    waterfall = folded(run.read(last.hop.id))
+
+    assert [shared_node(row) for row in waterfall.rows] == ["n0", "n4", "n5", "n6", "n7", "n8", "n9"]
+    assert waterfall.folds == {"causes": 3}
+
+
+def test_an_inner_message_keeps_its_row_if_it_has_a_notable_part_of_the_path(tmp_path):
+    run = PlantedRun(tmp_path, dict.fromkeys("abcd", "p"))
+    calls = (Plan("b", "sleep"), Plan("c"), Plan("d", "sleep", "sleep"))
+    request = run.read(run.work(Plan("a", "sleep", "sleep", calls)))
+    for message in request.messages[1:]:
+        message.is_inner = True
+        message.hop.wire = "raft.AppendEntries"  # no message with the name of the request counts as inner
+
+    assert [row.message.hop.target for row in folded(request).rows] == ["a", "b", "d"]
