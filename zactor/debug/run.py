@@ -20,6 +20,7 @@ from zactor.debug.clocks import RecordedClock
 from zactor.debug.coverage import log_starts
 from zactor.debug.formatting import short_name, wire_of
 from zactor.debug.messages import Messages
+from zactor.debug.request.excerpts import request_excerpts
 from zactor.debug.runlog import RunLog, stamp_of, time_ns
 from zactor.debug.sim_info import TRUE_NS, SimProcessInfo, TrialNote
 from zactor.debug.spans import LogMark, Spans
@@ -84,7 +85,9 @@ class RunFolder:
         self.whole_ns = max((clock.times.item(0) for scan, clock in timed if not scan.from_start), default=0)
         """The time from which no ring has overwritten anything."""
         self._watched = _watched(timed)
-        self.messages = Messages(scans, clocks)  # empties the scans' tables, so the clocks are made before
+        self.excerpts = request_excerpts(scans)
+        """The scans from which `requests_in` can list the requests."""
+        self.messages = Messages(scans, clocks)  # empties the scans' tables, so clocks and excerpts are made before
         self.lines = self._lines()
         self.endings: dict[int, str] = {}
         """The reasons why messages failed or were lost, by their rows."""

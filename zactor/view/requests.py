@@ -99,13 +99,14 @@ class PageRequests:
             return None
         traces = Traces(paths, is_running=self._is_running, trial=None if note.seed is None else note)
         traces.hosts = {process.name: process.host for process in note.processes}
+        traces.contents = self._run.messages.contents  # else all files would be searched for their heads
         return traces
 
     @functools.cached_property
     def _listed(self) -> list[ListedRequest]:
         since_ns, until_ns = self._span
         try:
-            found = requests_in(self._traces) if self._traces else []
+            found = requests_in(self._traces, scans=self._run.excerpts) if self._traces else []
         except (UserError, *DAMAGE) as problem:
             self._problem = f"The requests cannot be listed. A recording may be damaged: {problem!r}"
             return []

@@ -7,6 +7,7 @@ that has the way back, and the asks that never arrived. Otherwise the receiver's
 from __future__ import annotations
 
 import contextlib
+import functools
 import time
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -52,13 +53,22 @@ _Row = tuple[int, ...]
 """The fields of a `MessageRow`, as a tuple for speed."""
 
 
-def requests_in(traces: Traces, name: str = "", conditions: Sequence[WhereCondition] = ()) -> list[ListedRequest]:
-    """Return the requests that came from outside, oldest first. With `name`, return all such messages of any sender."""
+def requests_in(
+    traces: Traces,
+    name: str = "",
+    conditions: Sequence[WhereCondition] = (),
+    *,
+    scans: Sequence[RecordingScan] | None = None,
+) -> list[ListedRequest]:
+    """Return the requests that came from outside, oldest first. With `name`, return all such messages of any sender.
+
+    Without `scans`, the recordings are scanned one at a time.
+    """
     failed, troubled = _logged_failures(traces)
     found: list[ListedRequest] = []
     asked: dict[int, ListedRequest] = {}
     told: dict[int, ListedRequest] = {}
-    for scan in _scans(traces):
+    for scan in _timed(traces, scans):
         for row, its_name in scan.chosen(name, conditions, is_sent=True):
             if row[-1] & ASK and (request := scan.listed(row, its_name)) is not None:
                 request.has_failure = request.id in troubled
@@ -74,7 +84,7 @@ def requests_in(traces: Traces, name: str = "", conditions: Sequence[WhereCondit
             if not row[-1] & ASK or (scan.balancers and scan.is_job(row)):
                 told[request.id] = request
     if told:
-        _add_effects(traces, told, failed)
+        _add_effects(_timed(traces, scans), told, failed)
     found = [each for each in found if each.id in told or each.id not in asked]
     found += [each for each in asked.values() if each.id not in told]
     return sorted(found, key=lambda request: request.start_ns)
@@ -119,11 +129,12 @@ def _logged_failures(traces: Traces) -> tuple[set[int], set[int]]:
     return failed, troubled
 
 
-def _scans(traces: Traces) -> Iterator[_TimedScan]:
+def _timed(traces: Traces, scans: Sequence[RecordingScan] | None) -> Iterator[_TimedScan]:
+    known = {scan.path: scan for scan in scans or ()}
     for path in traces.recordings_of():
         with contextlib.suppress(UserError):  # `Traces.problems` has it
-            scan = RecordingScan(path)
-            if scan.turns:
+            scan = RecordingScan(path) if scans is None else known.get(path)
+            if scan is not None and scan.turns:
                 yield _TimedScan(traces, scan)
 
 
@@ -134,10 +145,10 @@ def _rows_of(senders: set[int], table: bytearray) -> Iterator[_Row]:
         yield MESSAGE.unpack_from(table, offset)
 
 
-def _add_effects(traces: Traces, told: dict[int, ListedRequest], failed: set[int]) -> None:
+def _add_effects(scans: Iterable[_TimedScan], told: dict[int, ListedRequest], failed: set[int]) -> None:
     """Let each tell last until its last effect has ended, and fail with any of its effects that nobody awaits."""
     effects: dict[int, list[tuple[_TimedScan, _Row]]] = {}
-    for scan in _scans(traces):
+    for scan in scans:
         for row in scan.effects():
             effects.setdefault(row[1], []).append((scan, row))
     for request in told.values():
@@ -237,9 +248,14 @@ class _TimedScan:
                     self._returned.add(number)
             elif number not in self._answers:  # an answer after a timeout does not count
                 self._answers[number] = row
+
+    @functools.cached_property
+    def _running(self) -> set[int]:
+        """The messages in whose turn the recording ends. Finding them decodes the last records."""
         with contextlib.suppress(LookupError, UserError):
             if (running := running_at_end(self._scan.path, self._traces.contents)) is not None:
-                self._open.update(each.id for each in running.messages)
+                return {each.id for each in running.messages}
+        return set()
 
     def listed(self, row: _Row, name: str) -> ListedRequest | None:
         """Return a message as a request, or None if it was only redirected or taken back."""
@@ -267,7 +283,7 @@ class _TimedScan:
                 outcome = "refused" if is_refusal(error) else "failed"
         elif flags & LOST:
             outcome = "failed"
-        elif number in self._open or not handled_ns:
+        elif number in self._open or not handled_ns or number in self._running:
             outcome = "unanswered" if self._is_running else "failed"
             end_ns = self._last_ns
         elif flags & ASK and flags & FAR:  # it was cancelled at its deadline, or a `Later` has it
