@@ -63,7 +63,7 @@ class Source(Actor):
     def odd(self, message: Odd) -> None: ...
 
 
-def record(folder: Path, *messages: Go, budget_bytes: int = 0, as_requests: bool = False) -> Path:
+def record(folder: Path, *messages: Go, budget_bytes: int = 0, as_requests: bool = False, tells: bool = False) -> Path:
     """Record a run. Each `Go` makes 6 messages with itself, and twice its count."""
     folder.mkdir(exist_ok=True)
     virtual, lines, recorders = Virtual(1), Lines(folder / "all.jsonl"), []
@@ -88,7 +88,7 @@ def record(folder: Path, *messages: Go, budget_bytes: int = 0, as_requests: bool
     virtual.run(seconds=0.01)
     outside: Any = home.cells["@client"].actor if as_requests else virtual.outside("r")
     for message in messages:
-        virtual.result(outside.ask(outside.to("source"), message))
+        virtual.result((outside.send if tells else outside.ask)(outside.to("source"), message))
         virtual.run(seconds=0.01)
     for recorder in recorders:
         recorder.close()

@@ -17,6 +17,8 @@ from tests.view.runs import NASTY, Go, record
 from tests.view.test_readers import ALWAYS
 from zactor.debug.run import RunFolder, RunNode
 from zactor.debug.spans import LogMark, Spans
+from zactor.message import format_id
+from zactor.recording.scan import LOST
 from zactor.view.document import document
 from zactor.view.parts import Parts
 
@@ -117,6 +119,13 @@ def test_heartbeats_fade_but_no_request_election_or_loss(browser, tour):
         expect(page.get_by_role("switch", name="Fade periodic")).not_to_be_checked()
 
 
+def test_a_waterfall_does_not_depend_on_the_one_before(tour):
+    parts = Parts(tour, ALWAYS, "zactor")
+    names = [name for name in parts.names() if name.startswith("request/")]
+    for name in (*names[:3], names[-1]):
+        assert list(parts.get(name)) == list(Parts(tour, ALWAYS, "zactor").get(name))
+
+
 def test_100_nodes_fit_and_keys_zoom_them(browser, tmp_path):
     run, rng = RunFolder(record(tmp_path, Go(count=1))), random.Random(1)
     for number in range(97):
@@ -159,10 +168,23 @@ def test_a_flooded_node_looks_so(browser, tmp_path):
         expect(page.locator(".card.stuck[data-key=far]")).to_contain_text(re.compile(r"\d,\d{3} waiting"))
 
 
+@pytest.mark.parametrize(("reason", "second", "count"), [("stopped", 0, 3), ("stopped", 2, 0), ("full", 0, 0)])
+def test_a_message_counts_for_its_mailbox_until_it_is_dropped(browser, tmp_path, reason, second, count):
+    run = logged(tmp_path, ("info", "far", "dead_letters", {"reason": reason, "sender": "source", "target": "far"}))
+    messages = run.messages
+    to_far = messages.target == messages.names.index("far")
+    messages.handled[to_far] = 0
+    messages.flags[to_far] |= LOST
+    run.lines[0].fields["id"] = format_id(int(messages.id[to_far].max()))
+    with map_of(browser, run, run.last_ns + 1000 + second * 10**9) as page:
+        node(page, "far").click()
+        expect(page.locator("dt:text-is('mailbox') + dd")).to_have_text(f"{count} waiting")
+
+
 def test_a_block_shows_on_all_nodes_of_its_process_until_it_ends(browser, tmp_path):
     run = logged(
         tmp_path,
-        ("info", "near", "process_blocked", {"blocked_ms": 500}),
+        ("info", "near", "process_blocked", {"blocked_ms": 500, "stack": ["a.py:7 in inner", "a.py:3 in outer"]}),
         ("info", "near", "process_stood_still", {"still_ms": 1500}),
         ("warning", "q", "process_stood_still", {"still_ms": "damaged"}),
     )
@@ -170,6 +192,9 @@ def test_a_block_shows_on_all_nodes_of_its_process_until_it_ends(browser, tmp_pa
     assert lengths == [("source", "blocked", 1500), ("near", "blocked", 1500), ("far", "stalled", 0)]
     with map_of(browser, run, run.lines[0].at_ns) as page:
         expect(page.locator(".card.stuck b")).to_have_text(["source", "near"])
+        node(page, "near").click()
+        page.locator(".row.warning", has_text="a.py:7 in inner").click()
+        expect(page.locator("article pre")).to_have_text("a.py:7 in inner\na.py:3 in outer")
 
 
 def test_problems_has_crashes_first_and_one_row_for_repeated_warnings(browser, tmp_path):

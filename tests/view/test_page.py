@@ -158,8 +158,12 @@ def test_a_failing_seed_shows_two_leaders(browser: Browser, place: Place, tmp_pa
     with opened(browser, one_file(place, bundle), color_scheme="dark") as page:
         marks = page.locator(f".replica.leads[title*='leader, term {term}']")
         expect(marks).to_have_text([name.rpartition("/")[2] for name in sorted(leaders)])
+        at_first = page.inner_text("#window")
+        page.click("#all")
+        expect(page.locator("#window")).not_to_have_text(at_first)
         picture(page, tmp_path, "raft-1-the-whole-seed")
         page.click("#verdict")
+        expect(page.locator("#window")).to_have_text(at_first)
         expect(page.locator(".row", has_text="became_leader")).to_have_count(2)
         picture(page, tmp_path, "raft-2-two-leaders")
 

@@ -16,9 +16,7 @@ from tests.cli.transcript import Place, lines_until
 from tests.view.browser import MISSING, PROGRAM, chromium, opened, picture
 from tests.view.runs import NASTY, Go, record
 from tests.view.test_page import one_file
-from tests.view.test_real_sizes import parts_of
 from zactor.debug.request.sentences import span_text
-from zactor.view import requests
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 
@@ -74,7 +72,7 @@ def kiosk(browser):
         (place.folder / "customer.py").write_text(CUSTOMER)
         done = place.shell(f"{sys.executable} customer.py")
         place.shell("zactor ask seller Order number=30 item=glass --timeout 60s")
-        place.shell("until zactor logs | grep -q 'signal 11'; do sleep 0.1; done; zactor down")
+        place.shell("until zactor logs | grep -q process_crashed; do sleep 0.1; done; zactor down")
         assert done.code == 0, done.err
         place.page = one_file(place, "topology.yaml")
         yield place
@@ -117,9 +115,17 @@ def test_two_clicks_lead_to_the_cause_of_the_crash(browser, kiosk, tmp_path):
 
         expect(page.locator("#sentence")).to_contain_text("seller died in this handler: killed by signal 11")
         expect(page.locator("#content")).to_contain_text("glass")
-        expect(page.locator(".source")).to_contain_text("ctypes.string_at(0)")
+        expect(page.locator(".source mark")).to_contain_text("ctypes.string_at(0)")
         assert_times_of_trace(page, kiosk, 30)
         picture(page, tmp_path, "kiosk-2-the-crash")
+
+
+def test_a_crash_under_problems_leads_to_its_line(browser, kiosk):
+    with opened(browser, kiosk.page) as page:
+        page.locator("#sheet .row").first.click()
+
+        expect(page.locator("article .banner")).to_contain_text("The process crashed: SIGSEGV")
+        expect(page.locator(".source mark")).to_contain_text("ctypes.string_at(0)")
 
 
 def test_keys_search_and_open_a_request_and_the_address_keeps_it(browser, kiosk):
@@ -172,13 +178,3 @@ def test_a_live_page_gets_new_requests_and_explains_wrong_links(browser, place):
                 expect(page.locator("#request-sheet")).to_contain_text(said)
     finally:
         place.shell("zactor down")
-
-
-def test_a_long_list_keeps_an_early_failure(tmp_path, monkeypatch):
-    monkeypatch.setattr(requests, "LATEST_MAX", 2)
-    monkeypatch.setattr(requests, "NOTABLE_MAX", 1)
-    parts = parts_of(record(tmp_path, Go(count=2, text="fails"), *[Go(count=0)] * 5, as_requests=True))
-
-    listing = json.loads(b"".join(parts.get("requests")))
-
-    assert (listing["count"], [each["outcome"] == "ok" for each in listing["requests"]]) == (6, [False, True, True])

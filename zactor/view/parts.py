@@ -35,6 +35,10 @@ SOURCE_LINES_MAX = 60
 
 SECOND_NS = 10**9
 
+RANKS = {"warning": 1, "error": 2}
+
+STACK_EVENTS = ("process_crashed", "process_blocked")
+
 
 class Parts:
     """Encodes the page's data for a run between the two times of `span`. `command` is how the user calls zactor."""
@@ -106,7 +110,8 @@ class Parts:
         is_actor[messages.sender] = is_actor[messages.target] = True
         homes = [run.lane(name) if used else "" for name, used in enumerate(is_actor.tolist())]
         nodes = [*run.nodes.values(), *(RunNode(name, name) for name in sorted({*homes} - {"", *run.nodes}))]
-        nodes.sort(key=lambda node: (node.name != PROGRAMS, node.name[:1] != "@"))
+        groups = {group: index for index, group in enumerate(dict.fromkeys(node.group for node in nodes))}
+        nodes.sort(key=lambda node: (node.name != PROGRAMS, node.name[:1] != "@", groups[node.group]))
         lanes = {node.name: index for index, node in enumerate(nodes)}
         handlers = messages.contents.handlers
         sources = {each: None for known in handlers.values() for each in known.values()}
@@ -114,7 +119,7 @@ class Parts:
         first_ns = min(max(run.first_ns, self._since_ns), run.last_ns)
         last_ns = max(run.last_ns, run.read_ns) if self.is_live else run.last_ns
         cut_ns = messages.sent.item(self.rows.start - 1) if self.rows.start else first_ns
-        ranked = sorted(self._lines, key=lambda line: (line.level == "error", line.level == "warning"))[-LINES_MAX:]
+        ranked = sorted(self._lines, key=lambda line: RANKS.get(_level(line), 0))[-LINES_MAX:]
         kept = set(map(id, ranked))
         return {
             "name": run.note.name,
@@ -168,15 +173,27 @@ class Parts:
     def _of_line(self, line: LogMark, lanes: dict[str, int]) -> dict[str, Any]:
         node = line.node if line.node in lanes else self._run.members.get(line.node, [line.node])[0]
         home = self._run.track(node)
+        texts = line.texts()
+        if line.own_event in STACK_EVENTS and isinstance(stack := line.fields.get("stack"), list):
+            texts["stack"] = "\n".join(map(str, stack))
         return {
             "at": line.at_ns - self._origin_ns,
             "lane": -1 if home == PROGRAMS else lanes.get(home, -1),
             "node": line.node,
-            "level": line.level,
+            "level": _level(line),
             "event": line.event,
             "message": line.message,
-            "fields": {key: text if key == "traceback" else text[:LENGTH_MAX] for key, text in line.texts().items()},
+            "fields": {key: text if key == "traceback" else text[:LENGTH_MAX] for key, text in texts.items()},
         }
+
+
+def _level(line: LogMark) -> str:
+    """Return the level at which the page shows a line. Whatever makes a card red belongs under "Problems"."""
+    if line.own_event == "printed" and str(line.fields.get("text")).startswith("Fatal Python error"):
+        return "error"  # these words are all that an older run has of a crash
+    if line.own_event in ("process_blocked", "mailbox_full") and line.level == "info":
+        return "warning"
+    return line.level
 
 
 def _source(handler: Handling, run: RunFolder) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from zactor.debug.hops import Hop, with_copies
 from zactor.debug.request import sentences
 from zactor.debug.request.folding import folded, span_of
 from zactor.debug.request.listing import requests_in
@@ -69,11 +70,11 @@ class PageRequests:
         return {"requests": requests, "count": len(self._listed), "savedMax": SAVED_MAX, "problem": self._problem}
 
     def saved_ids(self) -> list[str]:
-        """Return the requests whose waterfalls a saved page has."""
+        """Return the requests whose waterfalls a saved page has. Those of one client follow each other."""
         during = self._run.messages.sent_between
         return [
             format_id(each.id)
-            for each in self._notable()[:SAVED_MAX]
+            for each in sorted(self._notable()[:SAVED_MAX], key=lambda each: each.id)
             if len(during(each.start_ns, each.start_ns + each.span_ns)) <= SAVED_MESSAGES_MAX
         ]
 
@@ -97,7 +98,7 @@ class PageRequests:
         paths = list(self._run.folder.glob("*.rec"))
         if not paths:
             return None
-        traces = Traces(paths, is_running=self._is_running, trial=None if note.seed is None else note)
+        traces = _RememberingTraces(paths, is_running=self._is_running, trial=None if note.seed is None else note)
         traces.hosts = {process.name: process.host for process in note.processes}
         traces.contents = self._run.messages.contents  # else all files would be searched for their heads
         return traces
@@ -110,6 +111,8 @@ class PageRequests:
         except (UserError, *DAMAGE) as problem:
             self._problem = f"The requests cannot be listed. A recording may be damaged: {problem!r}"
             return []
+        if found and self._traces and self._traces.lacks_times():
+            self._problem = "An older zactor did not record the ends of turns, so requests may have taken longer."
         return [each for each in found if since_ns <= each.start_ns <= until_ns]
 
     def _notable(self) -> list[ListedRequest]:
@@ -130,6 +133,25 @@ class PageRequests:
             "took": sentences.span_text(request.span_ns),
             "outcome": "hid a failure" if request.outcome == "ok" and request.has_failure else request.outcome,
         }
+
+
+class _RememberingTraces(Traces):
+    """Keeps the last tree of a simulation, in which all requests of a client have one root."""
+
+    _last: tuple[int, dict[int, Hop], list[tuple[Hop, list[Hop]]]] | None = None
+
+    def tree(self, root: int, number: int = 0) -> dict[int, Hop]:
+        if self._last is not None:
+            last_root, hops, branches = self._last
+            if root == last_root and self.known_as.get(number, number) in hops:
+                for hop, effects in branches:  # `read_request` has pruned them
+                    hop.effects = list(effects)
+                return hops
+        self._last = None
+        hops = super().tree(root, number)
+        if self.trial is not None and not self.left_out:
+            self._last = root, hops, [(hop, list(hop.effects)) for hop in with_copies(hops)]
+        return hops
 
 
 class _PageWaterfall:
@@ -194,9 +216,14 @@ class _PageWaterfall:
 
     def _fold(self, row: WaterfallRow) -> dict[str, Any]:
         rows = []
+        depths: dict[int, int] = {}
         for message in row.folded[:FOLDED_MAX]:
             parts = [part for part in row.parts if part.row == message.hop.id] if message.path_ns else []
-            depth = row.depth + max(1, message.depth - row.message.depth)
+            if message.hop.is_timer and message.hop.cause in depths:  # else a chain of ticks is a staircase
+                depth = depths[message.hop.cause]
+            else:
+                depth = depths.get(message.hop.cause, row.depth) + 1
+            depths[message.hop.id] = depth
             rows.append(self._row(WaterfallRow(message, depth, parts=parts)))
         return {"folded": rows, "foldedCount": len(row.folded)}
 

@@ -2,7 +2,7 @@
 
 import { lineRow, list, messageRow, way } from "./rows.js";
 import { ASK, FAR, NO_CAUSE, TIMER } from "./run.js";
-import { states } from "./states.js";
+import { errorIn, states } from "./states.js";
 import { brief, copyButton, duration, fill, h, number, own, quoted } from "./text.js";
 import { change, chooseRequest, including, page, view } from "./view.js";
 
@@ -26,7 +26,11 @@ function ofMessage(run, row) {
     target = run.targetOf(row),
     flags = run.flags[row],
     content = h("dl.fields", { id: "content" });
-  const lines = run.lines.filter(line => line.message === id && line.node === target),
+  const isHalt = line =>
+    ["process_crashed", "process_blocked"].includes(line.event) &&
+    run.nodes[line.lane]?.process === run.nodes[run.lanes[run.target[row]]].process;
+  const lines = run.lines.filter(line => line.message === id && (line.node === target || isHalt(line))),
+    halt = lines.findLast(isHalt),
     effects = run.effectsOf(row);
   const known = ns => ns >= 0 && duration(ns),
     isHandled = !isNaN(run.handled[row]);
@@ -38,8 +42,10 @@ function ofMessage(run, row) {
     h("h2", {}, own(run.typeOf(row)), " ", h("span.chip", { id: "id" }, id)),
     h("p", {}, way(row)),
     run.endingOf(row) && h("p.banner", {}, own(run.endingOf(row))),
+    halt && h("p.banner", {}, own(`The process ${halt.event.slice("process_".length)}: ${errorIn(halt)}`)),
     part("Content", content),
-    part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback)?.fields.traceback ?? "")),
+    part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback) ?? halt)),
+    part("Stack", halt?.fields.stack?.includes("\n") && h("pre", {}, halt.fields.stack)),
     part(
       "Times",
       facts({
@@ -90,11 +96,17 @@ function changes(run, row) {
   return shown;
 }
 
-/** Returns the text of a handler, with a mark on the line that a traceback names. */
-function code(source, traceback) {
+/** Returns the text of a handler, with a mark on the line that the traceback or the stack of an event names. */
+function code(source, event) {
   if (!source) return null;
-  const places = [...traceback.matchAll(/File "(.*)", line (\d+), in (.*)/g)];
-  const failed = +places.findLast(each => each[1] === source.file && source.name.endsWith(each[3]))?.[2];
+  const { traceback = "", stack = "" } = event?.fields ?? {};
+  const innermostFirst = [
+    ...[...traceback.matchAll(/File "(.*)", line (\d+), in (.*)/g)].reverse(),
+    ...stack.matchAll(/^(.*):(\d+) in (.*)$/gm),
+  ];
+  const isHandler = ([, file, , name]) =>
+    (source.file === file || source.file.endsWith(`/${file}`)) && `.${source.name}`.endsWith(`.${name}`);
+  const failed = +innermostFirst.find(isHandler)?.[2];
   const lines = source.text.map((text, index) =>
     h(source.line + index === failed ? "mark" : "span", { "data-line": source.line + index }, text || " "),
   );
@@ -111,7 +123,7 @@ function command(id, text) {
 }
 
 function ofLine(run, line) {
-  const { traceback, ...fields } = line.fields,
+  const { traceback, stack, ...fields } = line.fields,
     row = run.find(line.message, line.node);
   const readable = ([key, value]) =>
     /_ns$/.test(key) && value && value < 1e17 ? [key.slice(0, -3), duration(value)] : [key, value];
@@ -120,11 +132,14 @@ function ofLine(run, line) {
     h("p", {}, own(line.node), ` at ${run.clock(line.at)}`),
     h("dl.fields", {}, pairs(Object.entries(fields).map(readable))),
     part("While it handled", row >= 0 && list([row], messageRow)),
+    part("Stack", stack && h("pre", {}, stack)),
     part("Traceback", traceback && h("pre", {}, traceback)),
   ];
 }
 
 function ofNode(run, { node, state, spans, error, mailbox, rate, now }) {
+  const isWarning = line => line.level === "warning" && !["printed", "process_restarting"].includes(line.event),
+    warnings = run.lines.filter(line => run.nodes[line.lane] === node && isWarning(line));
   const spanRow = span =>
     h(
       "li",
@@ -145,10 +160,10 @@ function ofNode(run, { node, state, spans, error, mailbox, rate, now }) {
       host: node.host,
       links: node.links.join(", "),
       is: spans.map(span => span.text).join("\n"),
-      status: now?.status,
+      status: now?.status !== error && now?.status,
       "waits for": now?.waits_for,
       restarts: now?.restarts,
-      mailbox: `${number(mailbox)} waiting`,
+      mailbox: mailbox === null ? "unknown" : `${number(mailbox)} waiting`,
       messages: `${brief(rate)}/s`,
       ...now?.warnings,
     }),
@@ -158,6 +173,7 @@ function ofNode(run, { node, state, spans, error, mailbox, rate, now }) {
       "Show its messages",
     ),
     part("Errors, the last first", list(node.errors.toReversed(), lineRow, 5)),
+    part("Warnings, the last first", list(warnings.reverse(), lineRow, 3)),
     part("Roles, faults and restarts, the last first", list(node.spans.toReversed(), spanRow, 12)),
   ];
 }

@@ -106,7 +106,7 @@ function problems(lines) {
     return JSON.stringify([event, level === "error" && source, fields.error ?? fields.reason ?? fields.fault]);
   };
   const weight = line => rank(line.level) + (line.event === "process_crashed" ? 0.5 : 0),
-    troubles = lines.filter(line => rank(line.level));
+    troubles = lines.filter(line => rank(line.level) && !(line.event === "printed" && !line.fields.text));
   return [...Map.groupBy(troubles, sortOf).values()]
     .map(same => ({ ...same[0], times: same.length, otherNodes: new Set(same.map(line => line.node)).size - 1 }))
     .sort((one, other) => weight(other) - weight(one));

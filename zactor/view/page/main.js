@@ -59,6 +59,7 @@ async function show() {
     if (page.run === run)
       speak(`${counted(shown.rows.length, "message")} and ${counted(shown.lines.length, "log line")} fit`);
     Object.assign(page, { run, shown });
+    if (run.wrong !== null && !location.hash) Object.assign(view, failure());
     showHeader(run, shown);
     document.body.ariaBusy = false;
   }
@@ -69,6 +70,13 @@ async function show() {
   showMap();
   showTimeline();
   showSide();
+}
+
+/** Returns a view of the last messages before a simulation has failed. */
+function failure() {
+  const at = page.run.wrong ?? page.run.last,
+    before = page.shown.rows[Math.max(0, page.shown.before(at) - 16)];
+  return { ...around(Math.min(at, page.run.sent[before] ?? at), at), at };
 }
 
 function showTheme() {
@@ -166,11 +174,7 @@ function attend() {
   $("fold").onclick = () => change({ map: view.map ? "" : "off" }, false);
   $("help").onclick = () => $("keys").showModal();
   $("refresh").onclick = $("refresh-requests").onclick = () => Promise.resolve(reading).then(readAgain);
-  $("verdict").onclick = () => {
-    const at = page.run.wrong ?? page.run.last;
-    const before = page.shown.rows[Math.max(0, page.shown.before(at) - 16)];
-    change({ ...NO_CHOICE, ...around(Math.min(at, page.run.sent[before] ?? at), at), at, tab: "log", pane: "timeline" });
-  };
+  $("verdict").onclick = () => change({ ...NO_CHOICE, ...failure(), tab: "log", pane: "timeline" });
   const keys = {
     "/": () => $("q").focus(),
     t: () => showPane("timeline"),

@@ -6,6 +6,7 @@ import { NO_CHOICE, change, chooseRequest, during, isFollowing, page, view } fro
 import { showPath, waterfall } from "./waterfall.js";
 
 const PAGE = 50;
+const PLOTTED_NS_MIN = 1e5;
 const COLUMNS = { time: "Time", name: "Request", node: "Node", duration: "Duration", outcome: "Outcome" };
 const TONES = { ok: "", refused: "warning", "hid a failure": "warning", unanswered: "warning", failed: "error" };
 const badness = request => Object.keys(TONES).indexOf(request.outcome);
@@ -66,8 +67,8 @@ function showList({ requests, count, problem }) {
     isCut && " · of the earlier ones, only the failed and slowest; see all with --until",
   );
   if (!chosen.length) {
-    const words = count ? "No request fits." : "The recordings have no request from outside.";
-    fill(sheet, h("p.soft", {}, own(problem || words)));
+    const words = count ? "No request fits." : problem || "The recordings have no request from outside.";
+    fill(sheet, h("p.soft", {}, own(words)));
     return;
   }
   const onclick = () => {
@@ -76,7 +77,7 @@ function showList({ requests, count, problem }) {
   };
   const more = chosen.length > listed && h("p", {}, h("button", { onclick, "data-key": "more" }, "Show more"));
   const longest = chosen.reduce((most, each) => Math.max(most, each.duration), 1);
-  fill(sheet, plot(chosen, longest), table(chosen, longest), more);
+  fill(sheet, problem && h("p.soft", {}, problem), plot(chosen, longest), table(chosen, longest), more);
 }
 
 /** A request fits if the filters have left its message, or if the search names its outcome. */
@@ -110,6 +111,8 @@ function table(requests, longest) {
   return h("table", { id: "request-list" }, h("thead", {}, h("tr", {}, heads)), h("tbody", {}, rows));
 }
 
+const powerOfTen = exponent => (exponent > 9 ? `${number(10 ** (exponent - 9))} s` : duration(10 ** exponent));
+
 const open = request => chooseRequest(request.id, request.time, request.duration);
 
 function tableRow(request, longest) {
@@ -134,14 +137,21 @@ function tableRow(request, longest) {
   );
 }
 
-/** Returns the plot. Of the dots that would cover each other, it has the one with the worst outcome. */
+/**
+ * Returns the plot. Its scale is logarithmic, so that one timeout does not flatten all other requests. Of the dots that
+ * would cover each other, it has the one with the worst outcome.
+ */
 function plot(requests, longest) {
   const from = requests[0].time,
     to = requests.at(-1).time,
     dots = new Map();
+  const shortest = requests.reduce((least, each) => Math.min(least, each.duration), longest),
+    [low, high] = [shortest, longest].map(ns => Math.log10(Math.max(ns, PLOTTED_NS_MIN))),
+    top = Math.ceil(high),
+    decades = 2 * Math.max(1, Math.ceil((top - low) / 2)); // an even number, so the middle line has a round value
   for (const request of requests) {
     const x = to > from ? (100 * (request.time - from)) / (to - from) : 50,
-      y = (100 * request.duration) / longest;
+      y = Math.max(0, 100 - (100 * (top - Math.log10(request.duration))) / decades);
     const cell = [Math.round(2 * x), Math.round(y / 8)].join();
     if (!dots.has(cell) || badness(request) > badness(dots.get(cell).request)) dots.set(cell, { request, x, y });
   }
@@ -155,7 +165,7 @@ function plot(requests, longest) {
   return h(
     "div",
     { id: "request-plot", role: "img", "aria-label": `Durations over time, up to ${duration(longest)}` },
-    axis("durations", duration(longest), "0"),
+    axis("durations", ...[0, decades / 2, decades].map(below => powerOfTen(top - below))),
     h("div.dots", {}, [...dots.values()].map(dot)),
     axis("times", page.run.clock(from, 3), page.run.clock(to, 3)),
   );

@@ -7,6 +7,7 @@ import { fill, h, own } from "./text.js";
 import { chooseLine, chooseMessage, page } from "./view.js";
 
 const PAGE = 50;
+const OF_A_MESSAGE = ["handler_failed", "dead_letter", "process_crashed", "process_blocked"];
 
 const preview = fields =>
   Object.entries(fields)
@@ -38,12 +39,13 @@ export function messageRow(row) {
 /** A line about a failure or a loss leads to its message, unless that is selected already. */
 export function lineRow(line) {
   const onclick = () => {
-    const row = ["handler_failed", "dead_letter"].includes(line.event) ? page.run.find(line.message, line.node) : -1;
+    const row = OF_A_MESSAGE.includes(line.event) ? page.run.find(line.message, line.node) : -1;
     if (row >= 0 && row !== page.row) chooseMessage(row);
     else chooseLine(line);
   };
   const tone = rank(line.level) ? line.level : "",
-    text = line.fields.error ?? (["printed", "process_crashed"].includes(line.event) && errorIn(line));
+    hasWords = ["printed", "process_crashed", "process_blocked", "process_ends"].includes(line.event),
+    text = line.fields.error ?? (hasWords && errorIn(line));
   const content = h("code.one", {}, text ? own(text.slice(0, 200)) : preview(line.fields));
   const about = { "data-key": line.key, "aria-description": line.level, onclick };
   return item(

@@ -81,8 +81,6 @@ class Run {
       const key = `${line.node}@${line.at}`;
       seen.set(key, (seen.get(key) ?? 0) + 1);
       line.key = `${key}.${seen.get(key)}`;
-      // Python's own words for a crash, which are all that an older run has.
-      if (line.event === "printed" && line.fields.text?.startsWith("Fatal Python error")) line.level = "error";
       if (line.level === "error" || line.event === "process_restarting") this.nodes[line.lane]?.errors.push(line);
     }
   }
@@ -104,9 +102,7 @@ class Run {
 
   /** Returns the rows of an id: a published message has one for each subscriber. */
   rowsOf(text) {
-    if (!ID.test(text)) return [];
-    const [process, life, sequence] = text.split(".").map(BigInt);
-    return places(this.id, (process << 54n) | (life << 42n) | sequence);
+    return ID.test(text) ? places(this.id, numberOf(text)) : [];
   }
 
   find(text, target) {
@@ -197,6 +193,13 @@ class Run {
     const day = new Date((this.origin + second) * 1000).toTimeString().slice(0, 8);
     return digits ? `${day}.${fraction.slice(0, digits)}` : day;
   }
+}
+
+/** Returns an id as the column has it, or 0 for a text that is no id. */
+export function numberOf(text) {
+  if (!ID.test(text)) return 0n;
+  const [process, life, sequence] = text.split(".").map(BigInt);
+  return (process << 54n) | (life << 42n) | sequence;
 }
 
 function places(column, value) {

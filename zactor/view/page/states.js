@@ -1,6 +1,6 @@
 // The state of each node at the moment that the map shows, and the traffic between nodes in the timeline's view.
 
-import { LOST, TIMER } from "./run.js";
+import { LOST, TIMER, numberOf } from "./run.js";
 import { bisect } from "./text.js";
 import { isFollowing, moment, page, span } from "./view.js";
 
@@ -34,11 +34,31 @@ export function rates({ count, sent, lanes, sender, target, nodes }, from, to) {
   return found;
 }
 
-function waiting({ count, sent, came, handled, lanes, target, flags, nodes }, at) {
-  const found = new Uint32Array(nodes.length);
+/**
+ * Returns a function that gives the time until which a lost message has waited. Only the log has that time: its lines
+ * name the last id that was dropped of a sender. For other reasons than these two, a message is dropped as it arrives.
+ */
+function dropTimes(run) {
+  const drops = run.lines
+    .filter(line => ["dead_letter", "dead_letters"].includes(line.event))
+    .map(({ at, fields }) => ({ ...fields, at, id: numberOf(fields.id) }))
+    .sort((one, other) => Number(one.id - other.id));
+  const byWay = Map.groupBy(drops, drop => `${drop.sender} ${drop.target}`);
+  return row => {
+    const own = byWay.get(`${run.senderOf(row)} ${run.targetOf(row)}`) ?? [],
+      drop = own[bisect(own.length, index => own[index].id, run.id[row])];
+    return ["stopped", "expired"].includes(drop?.reason) ? drop.at : -Infinity;
+  };
+}
+
+function waiting(run, at) {
+  const { count, sent, came, handled, lanes, target, flags, nodes } = run,
+    droppedAt = dropTimes(run),
+    found = new Uint32Array(nodes.length);
   const emptied = nodes.map(node => node.spans.findLast(each => each.sort === "down" && each.at < at)?.at ?? -Infinity);
   for (let row = 0; row < count && sent[row] <= at; row++) {
-    if (sent[row] + handled[row] <= at || !(sent[row] + came[row] <= at) || flags[row] & (TIMER | LOST)) continue;
+    if (sent[row] + handled[row] <= at || !(sent[row] + came[row] <= at) || flags[row] & TIMER) continue;
+    if (flags[row] & LOST && droppedAt(row) <= at) continue;
     const lane = lanes[target[row]];
     if (handled[row] >= 0 || (nodes[lane].is_recorded && sent[row] > emptied[lane])) found[lane]++;
   }
@@ -51,6 +71,7 @@ export function errorIn({ event, fields }) {
     const place = fields.message ?? fields.running;
     return `${fields.signal ?? fields.because ?? event}${place ? ` in ${place}` : ""}`;
   }
+  if (event === "process_blocked" && fields.stack) return fields.stack.split("\n")[0];
   return fields.error ?? fields.because ?? fields.text ?? event;
 }
 
@@ -75,8 +96,8 @@ export function states() {
       spans,
       now,
       state: now?.state ?? spans.find(each => each.sort === "down")?.text ?? (node.kind ? "ready" : "outside"),
-      error: error.replace(`${node.name}: `, ""),
-      mailbox: now ? (now.mailbox ?? 0) : waiting[lane],
+      error: error.replace(`${node.name}: `, "").replace(`${node.name} failed`, "failed"),
+      mailbox: now ? now.mailbox : waiting[lane], // null if the process does not answer
       rate: now?.handled_per_s ?? incoming[lane],
     };
   });

@@ -1,0 +1,80 @@
+"""The page gets the requests that `zactor trace` lists, and their waterfalls. No browser is needed for that."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.view.runs import Go, record
+from tests.view.test_readers import ALWAYS
+from zactor.debug.request import excerpts
+from zactor.debug.request.listing import requests_in
+from zactor.debug.run import RunFolder
+from zactor.debug.trace import Traces
+from zactor.recording.scan import MESSAGE
+from zactor.view import requests
+from zactor.view.parts import Parts
+
+
+def part(run, name, span=ALWAYS):
+    return json.loads(b"".join(Parts(run, span, "zactor").get(name)))
+
+
+@pytest.mark.parametrize(("tells", "depth", "row_count"), [(False, 16, 2), (True, 16, 214), (True, 1, 216)])
+def test_excerpts_give_the_list_of_whole_scans(tmp_path, monkeypatch, tells, depth, row_count):
+    monkeypatch.setattr(excerpts, "DEPTH_MAX", depth)
+    run = RunFolder(record(tmp_path, Go(count=100), Go(count=2, text="fails"), as_requests=True, tells=tells))
+    traces = Traces(list(tmp_path.glob("*.rec")))
+
+    listed = requests_in(traces, scans=run.excerpts)
+
+    assert listed == requests_in(traces)
+    assert [each.has_failure for each in listed] == [False, True]
+    assert sum(len(scan.came) for scan in run.excerpts) == row_count * MESSAGE.size
+
+
+def test_a_long_list_keeps_an_early_failure(tmp_path, monkeypatch):
+    monkeypatch.setattr(requests, "LATEST_MAX", 2)
+    monkeypatch.setattr(requests, "NOTABLE_MAX", 1)
+    run = RunFolder(record(tmp_path, Go(count=2, text="fails"), *[Go(count=0)] * 5, as_requests=True))
+
+    listing = part(run, "requests")
+
+    assert (listing["count"], [each["outcome"] == "ok" for each in listing["requests"]]) == (6, [False, True, True])
+
+
+def test_a_part_of_a_run_has_only_its_own_requests(tmp_path):
+    run = RunFolder(record(tmp_path, *(Go(count=count) for count in range(3)), as_requests=True))
+    _, middle, _ = requests_in(Traces(list(tmp_path.glob("*.rec"))))
+
+    listing = part(run, "requests", (middle.start_ns - 10**6, middle.start_ns + 10**6))
+
+    (listed,) = listing["requests"]
+    assert (listed["row"], listed["duration"], listing["problem"]) == (0, middle.span_ns, "")
+
+
+def test_a_waterfall_has_each_message_once_with_answers_and_the_path(tmp_path):
+    run = RunFolder(record(tmp_path, Go(count=30), as_requests=True))
+    (listed,) = part(run, "requests")["requests"]
+
+    waterfall = part(run, f"request/{listed['id']}")
+
+    top, *others = rows = waterfall["rows"]
+    assert (top["answer"], top["start"], top["end"]) == ("30", 0, waterfall["duration"])
+    assert len({each["link"][0][0] for row in rows for each in (row, *row["folded"])}) == 66
+    assert all(each["depth"] == row["depth"] + 1 for row in rows for each in row["folded"])
+    assert any("not below 0" in row["note"] for row in others)
+    assert sorted(waterfall["path"]) == [["@client", "source"], ["source", "far"], ["source", "near"]]
+
+
+def test_a_request_is_shown_although_a_recording_is_unreadable(tmp_path):
+    record(tmp_path, Go(count=1), as_requests=True)
+    (tmp_path / "q.1.rec").write_bytes(b"nonsense" * 100)
+    run = RunFolder(tmp_path)
+    (listed,) = part(run, "requests")["requests"]
+
+    waterfall = part(run, f"request/{listed['id']}")
+
+    assert "answered 1" in waterfall["outcome"]
+    assert "q.1.rec is not a recording" in waterfall["notes"][0]
