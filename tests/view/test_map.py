@@ -178,7 +178,7 @@ def test_a_message_counts_for_its_mailbox_until_it_is_dropped(browser, tmp_path,
     run.lines[0].fields["id"] = format_id(int(messages.id[to_far].max()))
     with map_of(browser, run, run.last_ns + 1000 + second * 10**9) as page:
         node(page, "far").click()
-        expect(page.locator("dt:text-is('mailbox') + dd")).to_have_text(f"{count} waiting")
+        expect(page.locator("dt:has-text('mailbox') + dd")).to_have_text(f"{count} waiting")
 
 
 def test_a_block_shows_on_all_nodes_of_its_process_until_it_ends(browser, tmp_path):

@@ -6,7 +6,6 @@ import { NO_CHOICE, change, chooseRequest, during, isFollowing, page, view } fro
 import { showPath, waterfall } from "./waterfall.js";
 
 const PAGE = 50;
-const PLOTTED_NS_MIN = 1e5;
 const COLUMNS = { time: "Time", name: "Request", node: "Node", duration: "Duration", outcome: "Outcome" };
 const TONES = { ok: "", refused: "warning", "hid a failure": "warning", unanswered: "warning", failed: "error" };
 const badness = request => Object.keys(TONES).indexOf(request.outcome);
@@ -111,8 +110,6 @@ function table(requests, longest) {
   return h("table", { id: "request-list" }, h("thead", {}, h("tr", {}, heads)), h("tbody", {}, rows));
 }
 
-const powerOfTen = exponent => (exponent > 9 ? `${number(10 ** (exponent - 9))} s` : duration(10 ** exponent));
-
 const open = request => chooseRequest(request.id, request.time, request.duration);
 
 function tableRow(request, longest) {
@@ -145,13 +142,10 @@ function plot(requests, longest) {
   const from = requests[0].time,
     to = requests.at(-1).time,
     dots = new Map();
-  const shortest = requests.reduce((least, each) => Math.min(least, each.duration), longest),
-    [low, high] = [shortest, longest].map(ns => Math.log10(Math.max(ns, PLOTTED_NS_MIN))),
-    top = Math.ceil(high),
-    decades = 2 * Math.max(1, Math.ceil((top - low) / 2)); // an even number, so the middle line has a round value
+  const shortest = requests.reduce((least, each) => Math.min(least, each.duration || least), longest / 10);
   for (const request of requests) {
     const x = to > from ? (100 * (request.time - from)) / (to - from) : 50,
-      y = Math.max(0, 100 - (100 * (top - Math.log10(request.duration))) / decades);
+      y = Math.max(0, (100 * Math.log(request.duration / shortest)) / Math.log(longest / shortest));
     const cell = [Math.round(2 * x), Math.round(y / 8)].join();
     if (!dots.has(cell) || badness(request) > badness(dots.get(cell).request)) dots.set(cell, { request, x, y });
   }
@@ -165,7 +159,7 @@ function plot(requests, longest) {
   return h(
     "div",
     { id: "request-plot", role: "img", "aria-label": `Durations over time, up to ${duration(longest)}` },
-    axis("durations", ...[0, decades / 2, decades].map(below => powerOfTen(top - below))),
+    axis("durations", ...[longest, Math.sqrt(shortest * longest), shortest].map(duration)),
     h("div.dots", {}, [...dots.values()].map(dot)),
     axis("times", page.run.clock(from, 3), page.run.clock(to, 3)),
   );

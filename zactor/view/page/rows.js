@@ -4,7 +4,7 @@ import { rank, toneOf } from "./filter.js";
 import { colourOf } from "./paint.js";
 import { errorIn } from "./states.js";
 import { fill, h, own } from "./text.js";
-import { chooseLine, chooseMessage, page } from "./view.js";
+import { change, chooseLine, chooseMessage, page, view } from "./view.js";
 
 const PAGE = 50;
 const OF_A_MESSAGE = ["handler_failed", "dead_letter", "process_crashed", "process_blocked"];
@@ -40,8 +40,9 @@ export function messageRow(row) {
 export function lineRow(line) {
   const onclick = () => {
     const row = OF_A_MESSAGE.includes(line.event) ? page.run.find(line.message, line.node) : -1;
-    if (row >= 0 && row !== page.row) chooseMessage(row);
-    else chooseLine(line);
+    if (row < 0 || row === page.row) return chooseLine(line);
+    chooseMessage(row);
+    if (line.at > view.at) change({ at: line.at }, false); // the map shows the trouble, not the time before it
   };
   const tone = rank(line.level) ? line.level : "",
     hasWords = ["printed", "process_crashed", "process_blocked", "process_ends"].includes(line.event),
