@@ -204,7 +204,7 @@ def test_keys_reach_everything_and_a_screen_reader_hears_it(browser: Browser, pl
         for key, heard in (("ArrowDown", "Go from"), ("e", "Item from source to near"), ("c", "Go from")):
             page.keyboard.press(key)
             expect(page.get_by_role("status")).to_contain_text(heard)
-        for key in ("Enter", "Tab", "Enter"):
+        for key in ("Enter", "Tab", "Tab", "Enter"):  # the code is a stop, since it scrolls
             page.keyboard.press(key)
         expect(page.get_by_role("tabpanel", name="Details").get_by_role("heading", level=2)).to_contain_text("Item")
         page.keyboard.type("t" + "+" * 16)

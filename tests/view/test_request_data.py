@@ -8,11 +8,12 @@ import pytest
 
 from tests.view.runs import Go, record
 from tests.view.test_readers import ALWAYS
+from zactor.debug.formatting import short_name
 from zactor.debug.request import excerpts
 from zactor.debug.request.listing import requests_in
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
-from zactor.recording.scan import MESSAGE
+from zactor.recording.scan import MESSAGE, MessageRow
 from zactor.view import requests
 from zactor.view.parts import Parts
 
@@ -21,17 +22,18 @@ def part(run, name, span=ALWAYS):
     return json.loads(b"".join(Parts(run, span, "zactor").get(name)))
 
 
-@pytest.mark.parametrize(("tells", "depth", "row_count"), [(False, 16, 2), (True, 16, 214), (True, 1, 216)])
-def test_excerpts_give_the_list_of_whole_scans(tmp_path, monkeypatch, tells, depth, row_count):
+@pytest.mark.parametrize(("tells", "depth", "kinds"), [(False, 16, 1), (True, 16, 2), (True, 1, 3)])
+def test_excerpts_give_the_list_of_whole_scans(tmp_path, monkeypatch, tells, depth, kinds):
     monkeypatch.setattr(excerpts, "DEPTH_MAX", depth)
-    run = RunFolder(record(tmp_path, Go(count=100), Go(count=2, text="fails"), as_requests=True, tells=tells))
+    run = RunFolder(record(tmp_path, Go(count=3), Go(count=2, text="fails"), as_requests=True, tells=tells))
     traces = Traces(list(tmp_path.glob("*.rec")))
 
     listed = requests_in(traces, scans=run.excerpts)
 
     assert listed == requests_in(traces)
     assert [each.has_failure for each in listed] == [False, True]
-    assert sum(len(scan.came) for scan in run.excerpts) == row_count * MESSAGE.size
+    kept = {scan.names[MessageRow(*row).kind] for scan in run.excerpts for row in MESSAGE.iter_unpack(scan.came)}
+    assert set(map(short_name, kept)) == set(["Go", "Item", "<b>Odd&"][:kinds])
 
 
 def test_a_long_list_keeps_an_early_failure(tmp_path, monkeypatch):
@@ -48,10 +50,13 @@ def test_a_part_of_a_run_has_only_its_own_requests(tmp_path):
     run = RunFolder(record(tmp_path, *(Go(count=count) for count in range(3)), as_requests=True))
     _, middle, _ = requests_in(Traces(list(tmp_path.glob("*.rec"))))
 
-    listing = part(run, "requests", (middle.start_ns - 10**6, middle.start_ns + 10**6))
+    span = middle.start_ns - 10**6, middle.start_ns + 10**6
+
+    listing = part(run, "requests", span)
 
     (listed,) = listing["requests"]
-    assert (listed["row"], listed["duration"], listing["problem"]) == (0, middle.span_ns, "")
+    assert (listed["duration"], listing["problem"]) == (middle.span_ns, "")
+    assert part(run, "contents/0", span)[listed["row"]][0]["count"] == "1"
 
 
 def test_a_waterfall_has_each_message_once_with_answers_and_the_path(tmp_path):

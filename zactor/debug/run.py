@@ -19,13 +19,15 @@ from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.clocks import RecordedClock
 from zactor.debug.coverage import log_starts
 from zactor.debug.formatting import short_name, wire_of
+from zactor.debug.hops import Hop, with_copies
 from zactor.debug.messages import Messages
 from zactor.debug.request.excerpts import request_excerpts
 from zactor.debug.runlog import RunLog, stamp_of, time_ns
 from zactor.debug.sim_info import TRUE_NS, SimProcessInfo, TrialNote
 from zactor.debug.spans import LogMark, Spans
+from zactor.debug.trace import Traces
 from zactor.errors import UserError
-from zactor.message import parse_id
+from zactor.message import BUILT_IN, parse_id
 from zactor.recording.file import NothingRecorded
 from zactor.recording.firstfailure import is_first
 from zactor.recording.scan import ASK, FAILED, LOST, RecordingScan
@@ -156,6 +158,24 @@ class RunFolder:
             raise UserError(f"there is no message of type {message!r} in {self.folder.name}.{hint}")
         return messages.find(messages.id[np.isin(messages.kind, wanted)].item(-1))
 
+    def has_requests(self, rows: slice) -> bool:
+        """Return whether a program has sent one of these messages to a node. That is faster than listing them."""
+        messages = self.messages
+        is_outside = np.array([name.startswith("@") for name in messages.names], bool)
+        sent = np.flatnonzero(is_outside[messages.sender[rows]]) + rows.start
+        kinds = messages.kind[sent[~is_outside[messages.target[sent]]]]
+        return any(not messages.names[kind].startswith(BUILT_IN) for kind in set(kinds.tolist()))
+
+    def traces(self, *, is_running: bool) -> Traces | None:
+        """Return a reader of the run's requests, or None if the run has no recording."""
+        paths = list(self.folder.glob("*.rec"))
+        if not paths:
+            return None
+        traces = _RememberingTraces(paths, is_running=is_running, trial=None if self.note.seed is None else self.note)
+        traces.hosts = {process.name: process.host for process in self.note.processes}
+        traces.contents = self.messages.contents  # else all files would be searched for their heads
+        return traces
+
     def _note(self) -> TrialNote:
         for name in (sim_info.FILE, "run.json"):
             try:
@@ -251,6 +271,34 @@ class RunFolder:
             for row in self.messages.find(parse_id(line.message), line.node):
                 self.messages.flags[row] |= flag
                 self.endings[row] = text
+
+
+def shown_level(line: LogMark) -> str:
+    """Return the level at which the viewer shows a line. Whatever makes a card red belongs under "Problems"."""
+    if line.own_event == "printed" and str(line.fields.get("text")).startswith("Fatal Python error"):
+        return "error"  # these words are all that an older run has of a crash
+    if line.own_event in ("process_blocked", "mailbox_full") and line.level == "info":
+        return "warning"
+    return line.level
+
+
+class _RememberingTraces(Traces):
+    """Keeps the last tree of a simulation, in which all requests of a client have one root."""
+
+    _last: tuple[int, dict[int, Hop], list[tuple[Hop, list[Hop]]]] | None = None
+
+    def tree(self, root: int, number: int = 0) -> dict[int, Hop]:
+        if self._last is not None:
+            last_root, hops, branches = self._last
+            if root == last_root and self.known_as.get(number, number) in hops:
+                for hop, effects in branches:  # `read_request` has pruned them
+                    hop.effects = list(effects)
+                return hops
+        self._last = None
+        hops = super().tree(root, number)
+        if self.trial is not None and not self.left_out:
+            self._last = root, hops, [(hop, list(hop.effects)) for hop in with_copies(hops)]
+        return hops
 
 
 def _watched(timed: list[_TimedScan]) -> dict[str, list[tuple[int, int]]]:

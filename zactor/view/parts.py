@@ -7,19 +7,17 @@ run's origin, since JavaScript's numbers cannot hold nanoseconds since 1970.
 
 from __future__ import annotations
 
-import linecache
 import shlex
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from zactor.debug.formatting import LENGTH_MAX
-from zactor.debug.run import PROGRAMS, RunFolder, RunNode
+from zactor.debug.handler_source import SOURCE_LINES_MAX as SOURCE_LINES_MAX
+from zactor.debug.handler_source import source_of
+from zactor.debug.run import PROGRAMS, RunFolder, RunNode, shown_level
 from zactor.debug.spans import LogMark, Span
-from zactor.message import BUILT_IN
-from zactor.recording.handlers import Handling
 from zactor.values.words import encode
 from zactor.view.requests import PageRequests
 
@@ -31,13 +29,9 @@ LINES_MAX = 50_000
 
 CHUNK = 1024
 
-SOURCE_LINES_MAX = 60
-
 SECOND_NS = 10**9
 
 RANKS = {"warning": 1, "error": 2}
-
-STACK_EVENTS = ("process_crashed", "process_blocked")
 
 
 class Parts:
@@ -119,14 +113,14 @@ class Parts:
         first_ns = min(max(run.first_ns, self._since_ns), run.last_ns)
         last_ns = max(run.last_ns, run.read_ns) if self.is_live else run.last_ns
         cut_ns = messages.sent.item(self.rows.start - 1) if self.rows.start else first_ns
-        ranked = sorted(self._lines, key=lambda line: RANKS.get(_level(line), 0))[-LINES_MAX:]
+        ranked = sorted(self._lines, key=lambda line: RANKS.get(shown_level(line), 0))[-LINES_MAX:]
         kept = set(map(id, ranked))
         return {
             "name": run.note.name,
             "run": run.folder.name,
             "replay": [f"{self._command} replay", shlex.join(["-r", str(run.folder.absolute())])],
             "trace": f"{self._command} trace",
-            "hasRequests": self._has_requests(),
+            "hasRequests": run.has_requests(slice(self.rows.start, self.rows.stop)),
             "canReplay": self.can_replay,
             "isLive": self.is_live,
             "seed": run.note.seed,
@@ -152,17 +146,8 @@ class Parts:
                 for node, known in handlers.items()
                 for wire, each in known.items()
             ],
-            "sources": [_source(each, run) for each in sources],
+            "sources": [source_of(each, run) for each in sources],
         }
-
-    def _has_requests(self) -> bool:
-        """Return whether a program has sent a message to a node. The page must know that before it has the list."""
-        messages = self._run.messages
-        rows = slice(self.rows.start, self.rows.stop)
-        is_outside = np.array([name.startswith("@") for name in messages.names], bool)
-        sent = np.flatnonzero(is_outside[messages.sender[rows]]) + rows.start
-        kinds = messages.kind[sent[~is_outside[messages.target[sent]]]]
-        return any(not messages.names[kind].startswith(BUILT_IN) for kind in set(kinds.tolist()))
 
     def _of_span(self, span: Span, lanes: dict[str, int]) -> dict[str, Any]:
         until = (2**63 if span.until_ns is None else span.until_ns) - self._origin_ns
@@ -174,49 +159,14 @@ class Parts:
         node = line.node if line.node in lanes else self._run.members.get(line.node, [line.node])[0]
         home = self._run.track(node)
         texts = line.texts()
-        if line.own_event in STACK_EVENTS and isinstance(stack := line.fields.get("stack"), list):
+        if isinstance(stack := line.fields.get("stack"), list):
             texts["stack"] = "\n".join(map(str, stack))
         return {
             "at": line.at_ns - self._origin_ns,
             "lane": -1 if home == PROGRAMS else lanes.get(home, -1),
             "node": line.node,
-            "level": _level(line),
+            "level": shown_level(line),
             "event": line.event,
             "message": line.message,
             "fields": {key: text if key == "traceback" else text[:LENGTH_MAX] for key, text in texts.items()},
         }
-
-
-def _level(line: LogMark) -> str:
-    """Return the level at which the page shows a line. Whatever makes a card red belongs under "Problems"."""
-    if line.own_event == "printed" and str(line.fields.get("text")).startswith("Fatal Python error"):
-        return "error"  # these words are all that an older run has of a crash
-    if line.own_event in ("process_blocked", "mailbox_full") and line.level == "info":
-        return "warning"
-    return line.level
-
-
-def _source(handler: Handling, run: RunFolder) -> dict[str, Any]:
-    """Return a handler's place, and its source text if the file still has the handler at that line."""
-    path = Path(handler.file)
-    lines = []
-    is_newer = False
-    try:
-        if path.suffix == ".py" and path.is_file():
-            lines = linecache.getlines(handler.file)[handler.line - 1 :][:SOURCE_LINES_MAX]
-            began_ns = run.first_ns if run.note.seed is None else run.folder.stat().st_mtime_ns
-            is_newer = path.stat().st_mtime_ns > began_ns
-    except OSError:
-        pass  # the run is from another computer or user: the page says that there is no text
-    text = _function(lines, handler.name.rpartition(".")[2])
-    return {"file": handler.file, "line": handler.line, "name": handler.name, "isNewer": is_newer, "text": text}
-
-
-def _function(lines: list[str], name: str) -> list[str]:
-    """Return the dedented lines of the function `name` at the start of `lines`, or no lines if it is not there."""
-    start = next((index for index, line in enumerate(lines[:5]) if f"def {name}(" in line), None)
-    if start is None:
-        return []
-    depth = len(lines[start]) - len(lines[start].lstrip())
-    ends = (index for index, line in enumerate(lines) if index > start and line[: depth + 1].strip() not in ("", ")"))
-    return "\n".join(line.rstrip()[depth:] for line in lines[: next(ends, None)]).rstrip().split("\n")

@@ -13,7 +13,6 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.hops import Hop, with_copies
 from zactor.debug.request import sentences
 from zactor.debug.request.folding import folded, span_of
 from zactor.debug.request.listing import requests_in
@@ -94,14 +93,7 @@ class PageRequests:
 
     @functools.cached_property
     def _traces(self) -> Traces | None:
-        note = self._run.note
-        paths = list(self._run.folder.glob("*.rec"))
-        if not paths:
-            return None
-        traces = _RememberingTraces(paths, is_running=self._is_running, trial=None if note.seed is None else note)
-        traces.hosts = {process.name: process.host for process in note.processes}
-        traces.contents = self._run.messages.contents  # else all files would be searched for their heads
-        return traces
+        return self._run.traces(is_running=self._is_running)
 
     @functools.cached_property
     def _listed(self) -> list[ListedRequest]:
@@ -133,25 +125,6 @@ class PageRequests:
             "took": sentences.span_text(request.span_ns),
             "outcome": "hid a failure" if request.outcome == "ok" and request.has_failure else request.outcome,
         }
-
-
-class _RememberingTraces(Traces):
-    """Keeps the last tree of a simulation, in which all requests of a client have one root."""
-
-    _last: tuple[int, dict[int, Hop], list[tuple[Hop, list[Hop]]]] | None = None
-
-    def tree(self, root: int, number: int = 0) -> dict[int, Hop]:
-        if self._last is not None:
-            last_root, hops, branches = self._last
-            if root == last_root and self.known_as.get(number, number) in hops:
-                for hop, effects in branches:  # `read_request` has pruned them
-                    hop.effects = list(effects)
-                return hops
-        self._last = None
-        hops = super().tree(root, number)
-        if self.trial is not None and not self.left_out:
-            self._last = root, hops, [(hop, list(hop.effects)) for hop in with_copies(hops)]
-        return hops
 
 
 class _PageWaterfall:

@@ -112,7 +112,7 @@ function code(source, event) {
   );
   return [
     h("code.soft", {}, own(`${source.file}:${failed || source.line}`)),
-    lines.length ? h("pre.source", {}, lines) : soft(`${source.name} is not at this place on this computer.`),
+    lines.length ? h("pre.source", { tabindex: 0 }, lines) : soft(`${source.name} is not at this place on this computer.`),
     source.isNewer && soft("The file has changed since the run began."),
   ];
 }
