@@ -31,6 +31,9 @@ FLOOD_S = 2
 HIDE = "value => { Object.defineProperty(document, 'hidden', {value, configurable: true}) }"
 """A hidden page asks nothing, like a closed one, and need not be loaded again."""
 
+IS_LISTED = "() => document.body.ariaBusy === 'false' && document.getElementById('request-list') !== null"
+"""Waiting for a selector instead would add the time in which Playwright loads a script, and its pauses."""
+
 RUNS: dict[str, tuple[str, list[Any], int]] = {
     "tells": ("sender", [Flood(count=MILLION)], MILLION + 2),
     "asks, one at a time": ("asker", [Ping(count=MILLION // 10)] * 10, MILLION + 10),
@@ -57,8 +60,7 @@ def first_picture(page: Any, run: Path, count: int) -> float:
     began_s = time.perf_counter()
     with served(str(run)) as address:
         page.goto(address)
-        page.wait_for_function("() => document.body.ariaBusy === 'false'", timeout=1000 * WAIT_S)
-        page.wait_for_selector("#request-list", timeout=1000 * WAIT_S)
+        page.wait_for_function(IS_LISTED, timeout=1000 * WAIT_S)
         page.keyboard.press("t")
         assert sum(hit["count"] for hit in hits(page)) == count
         return time.perf_counter() - began_s

@@ -17,6 +17,7 @@ function periodicRows({ count, names, shortNames, handlers, nodes, shipped, lane
     isOwnNode = nodes.map((node, lane) => shipped[lane] && !speaksForUsers(node)),
     found = new Uint8Array(count),
     repeats = new Uint32Array(names.length);
+  if (!isOwnType.includes(true)) return found;
   for (let row = 0; row < count; row++) {
     if (!isOwnType[kind[row]]) continue;
     if (flags[row] & TIMER) found[row] = 1;
