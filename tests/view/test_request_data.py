@@ -70,6 +70,7 @@ def test_a_waterfall_has_each_message_once_with_answers_and_the_path(tmp_path):
     assert len({each["link"][0][0] for row in rows for each in (row, *row["folded"])}) == 66
     assert all(each["depth"] == row["depth"] + 1 for row in rows for each in row["folded"])
     assert any("not below 0" in row["note"] for row in others)
+    assert [note.partition(":")[0] for note in waterfall["notes"]] == ["Folded"]
     assert sorted(waterfall["path"]) == [["@client", "source"], ["source", "far"], ["source", "near"]]
 
 
@@ -83,3 +84,23 @@ def test_a_request_is_shown_although_a_recording_is_unreadable(tmp_path):
 
     assert "answered 1" in waterfall["outcome"]
     assert "q.1.rec is not a recording" in waterfall["notes"][0]
+
+
+def test_a_saved_page_has_a_failed_and_a_slow_request_but_no_huge_one(tmp_path, monkeypatch):
+    monkeypatch.setattr(requests, "SAVED_MAX", 2)
+    run = RunFolder(record(tmp_path, Go(count=0), *[Go(count=2, text="fails")] * 3, as_requests=True))
+
+    def saved_are_ok():
+        names = Parts(run, ALWAYS, "zactor").names()
+        listed = part(run, "requests")["requests"]
+        return [each["outcome"] == "ok" for each in listed if f"request/{each['id']}" in names]
+
+    assert saved_are_ok() == [True, False]
+    monkeypatch.setattr(requests, "SAVED_MESSAGES_MAX", 0)
+    assert saved_are_ok() == []
+
+
+def test_a_run_without_recordings_is_not_called_damaged(tmp_path):
+    listing = part(RunFolder(tmp_path), "requests")
+
+    assert (listing["count"], listing["problem"]) == (0, "")
