@@ -82,7 +82,7 @@ OK = INVOKE.replace("invoke", "ok")
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        (INVOKE + INVOKE, "h:2: process 0 has an open transaction"),
+        (INVOKE + INVOKE, "h:2: process 0 has an open operation"),
         (INVOKE + OK[:40], "h:2: this is not JSON"),
         (f"[\n{INVOKE},\n{OK}", "h:4: the array ends here without its `]`"),
         (f"[{INVOKE}]\n{OK}", "h:2: this is not JSON"),
@@ -90,7 +90,7 @@ OK = INVOKE.replace("invoke", "ok")
         (INVOKE + OK.replace("ok", "done"), 'h:2: found {"type": "done"'),
         (INVOKE + OK.replace("null", "[NaN]"), "h:2: a history cannot hold nan"),
         (INVOKE + "[" * 100_000, "h:2: cannot read this JSON: a number is too long, or lists are nested too deeply"),
-        ("{:type :invoke, :value [[:r 1 nil]]}\n", "convert a history in EDN to JSON first"),
+        ("{:type :invoke, :value [[:r 1 nil]}\n", "h:1: this is not EDN"),
         ('{"model": "register"}\n', "h:1: this is not a history"),
         ("", "h:1: this is not a history"),
     ],

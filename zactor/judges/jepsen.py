@@ -1,10 +1,11 @@
-"""Reads a history of transactions in Jepsen's JSON: an array of operations, or one operation after another.
+"""Reads a history of Jepsen, in EDN or JSON: an array of operations, or one operation after another.
 
     {"type": "invoke", "f": "txn", "process": 0, "value": [["append", "x", 1], ["r", "y", null]]}
     {"type": "ok", "f": "txn", "process": 0, "value": [["append", "x", 1], ["r", "y", [2]]]}
 
-A process has one transaction at a time, which ends with "ok", "fail", or "info" for an unknown outcome. The order in
-the file is the order of the events. A transaction without an "invoke" may have begun at any time.
+A process has one operation at a time, which ends with "ok", "fail", or "info" for an unknown outcome. The order in
+the file is the order of the events. An operation without an "invoke" may have begun at any time. Each call has the
+invoked value as its only argument, and the answered value as its result. `jepsen_workloads.py` translates them.
 """
 
 from __future__ import annotations
@@ -17,20 +18,22 @@ from typing import Any
 from msgspec.structs import replace
 
 from zactor.errors import UserError
+from zactor.judges.edn import edn_entries
 from zactor.judges.history import Call, HistoryFile, Operation, Outcome, frozen
 from zactor.judges.transactions.lists import FUNCTION, LIST_APPEND
 from zactor.values.phrases import shortened
 
 _OUTCOMES: dict[str, Outcome] = {"ok": "ok", "fail": "failed", "info": "unknown"}
 
-_START = re.compile(rb'\s*(\[|\{:|\{.*"type"\s*:|\{(.*,)?\s*$)')
+_START = re.compile(rb'\s*([\[(;]|#[\w.]+\s*\{|\{\s*:|\{.*"type"\s*:|\{(.*,)?\s*$)')
+_EDN = re.compile(r"[\s\[]*([(;#]|\{\s*:)")
 _GAP = re.compile(r"[\s,]*")
 _FORM = 'expected an operation such as {"type": "ok", "process": 0, "value": [["append", "x", 1]]}'
 _SCALARS = frozenset((int, str, type(None)))
 
 
 def is_jepsen(first_line: bytes) -> bool:
-    """Return whether the first line with any text begins a history in Jepsen's JSON, and not one of zactor."""
+    """Return whether the first line with any text begins a history of Jepsen, and not one of zactor."""
     return _START.match(first_line) is not None and b'"zactor_history"' not in first_line
 
 
@@ -39,17 +42,31 @@ def read_jepsen(text: str, name: str) -> HistoryFile:
     operations: list[Operation] = []
     running: dict[Hashable, int] = {}  # by process: the index of its open operation
     lines: list[int] = []
-    for line, entry in _entries(text, name):
-        if not isinstance(entry, dict) or _word(entry.get("type")) not in ("invoke", *_OUTCOMES):
-            raise UserError(f"{name}:{line}: found {shortened(json.dumps(entry), 80)}; {_FORM}")
-        if _word(entry.get("process")) == "nemesis":
-            continue
+    for line, entry in _of_clients(edn_entries(text, name) if _EDN.match(text) else _entries(text, name), name):
         try:
             _add(entry, len(lines), operations, running)
         except (UserError, RecursionError) as problem:
             raise UserError(f"{name}:{line}: {problem}") from None
         lines.append(line)
     return HistoryFile(LIST_APPEND, operations, len(lines), lines=lines)
+
+
+def _of_clients(entries: Iterator[tuple[int, Any]], name: str) -> Iterator[tuple[int, dict[str, Any]]]:
+    """Yield the entries of clients. Jepsen numbers these, and gives names to the nemesis and to other processes.
+
+    A process with a name counts as a client if it calls a function that the clients call.
+    """
+    found = []
+    for line, entry in entries:
+        if not isinstance(entry, dict) or _word(entry.get("type")) not in ("invoke", *_OUTCOMES):
+            raise UserError(f"{name}:{line}: found {shortened(json.dumps(entry), 80)}; {_FORM}")
+        if _word(entry.get("process")) != "nemesis":
+            found.append((line, entry))
+    numbered = [entry for _, entry in found if not isinstance(entry.get("process"), str)]
+    sure = numbered or [entry for _, entry in found if _word(entry["type"]) != "info"]
+    functions = {_word(entry.get("f")) for entry in sure}
+    clients = {str(entry.get("process")) for _, entry in found if _word(entry.get("f")) in functions}
+    return ((line, entry) for line, entry in found if str(entry.get("process")) in clients)
 
 
 def _entries(text: str, name: str) -> Iterator[tuple[int, Any]]:
@@ -67,8 +84,7 @@ def _entries(text: str, name: str) -> Iterator[tuple[int, Any]]:
         try:
             entry, start = decode(text, start)
         except json.JSONDecodeError as error:
-            fix = "convert a history in EDN to JSON first" if text.startswith("{:", start) else _FORM
-            raise UserError(f"{name}:{error.lineno}: this is not JSON ({error.msg}); {fix}") from None
+            raise UserError(f"{name}:{error.lineno}: this is not JSON ({error.msg}); {_FORM}") from None
         except (ValueError, RecursionError):
             raise UserError(
                 f"{name}:{line}: cannot read this JSON: a number is too long, or lists are nested too deeply; {_FORM}"
@@ -93,12 +109,13 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
     word = _word(entry["type"])
     if word == "invoke" and process in running:
         raise UserError(
-            f"process {process} has an open transaction, but the history shows it beginning another. Add an event "
-            "that ends the first transaction; use the type 'info' if its outcome is unknown"
+            f"process {process} has an open operation, but the history shows it beginning another. Add an event "
+            "that ends the first operation; use the type 'info' if its outcome is unknown"
         )
     if process not in running:
         number = index if isinstance(index := entry.get("index"), int) else position
-        call = Call(_word(entry.get("f")) or FUNCTION, arguments=(steps,), known=False)
+        key = "" if entry.get("key") is None else str(entry["key"])
+        call = Call(_word(entry.get("f")) or FUNCTION, key, (steps,), known=False)
         running[process] = len(operations)
         invoked = position if word == "invoke" else -1 - position  # before all events, and still names its own
         client = "" if process is None else str(process)
@@ -106,6 +123,8 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
     if word != "invoke":
         place = running.pop(process)
         begun = operations[place]
+        if begun.call.function != FUNCTION and _word(entry.get("f")) not in ("", begun.call.function):
+            raise UserError(f"process {process} ends {entry['f']}, but has invoked {begun.call.function}")
         if word == "ok":
             begun = replace(begun, call=replace(begun.call, result=steps, known=True), completed=position)
         operations[place] = replace(begun, ended_ns=at_ns, outcome=_OUTCOMES[word])
@@ -115,9 +134,11 @@ def _steps(value: Any) -> Any:
     """Return the value of an operation as a history holds it. A converter may have left the colons of keywords."""
     if not isinstance(value, list):
         return frozen(value)
-    return tuple(
-        (_word(step[0]), *map(_part, step[1:])) if isinstance(step, list) and step else frozen(step) for step in value
-    )
+    return tuple((_word(step[0]), *map(_part, step[1:])) if _is_step(step) else frozen(step) for step in value)
+
+
+def _is_step(value: Any) -> bool:
+    return isinstance(value, list) and bool(value) and _word(value[0]) in ("r", "read", "w", "write", "append")
 
 
 def _part(value: Any) -> Any:

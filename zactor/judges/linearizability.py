@@ -29,7 +29,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.judges import roles
 from zactor.judges.counterexample import GaveUp, smallest
-from zactor.judges.history import Call, Operation, are_mixed, told_apart
+from zactor.judges.history import Call, Operation, WrongOperation, are_mixed, told_apart
 from zactor.judges.models import Model, Overwriting, Showing
 from zactor.judges.search import (
     NEVER,
@@ -87,10 +87,10 @@ def judge_order(
     for operation in operations:
         if operation.call.function not in model.reads | model.writes:
             known = ", ".join(sorted(model.reads | model.writes))
-            found = f"operation {operation.id} is '{operation.call}'"
-            raise UserError(
-                f"the model {type(model).__name__} supports only the operations {known}, but {found}. "
-                "Is this the right model for the history?"
+            raise WrongOperation(
+                operation,
+                f"is '{operation.call}', but the model {type(model).__name__} supports only the operations {known}. "
+                "Is this the right model for the history?",
             )
     _check_results(model, operations)
     steps_max = steps_max or max(STEPS_MAX, STEPS_EACH * len(operations))

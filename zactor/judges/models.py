@@ -210,7 +210,7 @@ class LockModel(Keyed):
     """The model of a mutex: `acquire owner` and `release owner`. The state is the owner, or None.
 
     Both functions answer whether they succeeded, and None counts as success. A held lock cannot be acquired, not even
-    by its owner. Only the owner can release the lock.
+    by its owner. Only the owner can release the lock. All calls with the owner None count as those of one owner.
     """
 
     reads: frozenset[str] = frozenset()
@@ -218,7 +218,7 @@ class LockModel(Keyed):
     initial: Any = None
 
     def step(self, state: Any, call: Call) -> tuple[bool, Any]:
-        owner = call.arguments[0]
+        owner = () if call.arguments[0] is None else call.arguments[0]  # the state None is the free lock
         if call.function == "acquire":
             succeeds = state is None
             after = owner

@@ -18,9 +18,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from zactor.errors import UserError
 from zactor.judges.counterexample import reduced
-from zactor.judges.history import Operation
+from zactor.judges.history import Operation, WrongOperation
 from zactor.judges.verdict import Verdict
 
 READ_YOUR_WRITES = "read-your-writes"
@@ -45,14 +44,14 @@ def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str])
     for operation in judged:
         if operation.call.function not in _READS | _WRITES:
             known = ", ".join(sorted(_READS | _WRITES))
-            raise UserError(
-                f"the session checker supports only the operations {known}, "
-                f"but operation {operation.id} is '{operation.call}'"
+            raise WrongOperation(
+                operation, f"is '{operation.call}', but the session checker supports only the operations {known}"
             )
         if operation.call.function in ("write", "put") and not operation.call.arguments:
-            raise UserError(
-                f"operation {operation.id} is '{operation.call}', a write without a value; pass the written value to "
-                "`invoke` when you record the operation"
+            raise WrongOperation(
+                operation,
+                f"is '{operation.call}', a write without a value; pass the written value to "
+                "`invoke` when you record the operation",
             )
     sources: dict[int, int] = {}  # by the id of a read
     doubtful = 0

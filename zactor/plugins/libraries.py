@@ -73,6 +73,7 @@ LIBRARIES = (
         "opentelemetry-exporter-otlp-proto-http", "opentelemetry.exporter.otlp.proto.http", "1.30", "1.46", ("otel",)
     ),
     Library("numpy", "numpy", "1.26", "2.5", ("view",)),
+    Library("edn-format", "edn_format", "0.8", "0.8", ("edn",), below="0.9"),
 )
 
 EXTRA_OF_KIND = {"gateway.http": "http", "gateway.asgi": "http", "files.s3": "s3"}

@@ -9,12 +9,14 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
+from msgspec.structs import replace
 
 from zactor.cli.common import FAILED, OK, STANDARD, USAGE, VIOLATION, JsonOption, print_json, say
 from zactor.errors import UserError
 from zactor.judges.history import HistoryFile, Operation, WrongOperation, read
 from zactor.judges.jepsen import is_jepsen, read_jepsen
-from zactor.judges.judge import MODEL_NAMES, NAMES, holds_for_prefixes, judge_named, model_named
+from zactor.judges.jepsen_workloads import translated, with_keys
+from zactor.judges.judge import BOUNDED, MODEL_NAMES, NAMES, holds_for_prefixes, judge_named, model_named
 from zactor.judges.linearizability import STEPS_EACH, STEPS_MAX
 from zactor.judges.verdict import Verdict, lines
 from zactor.live.collector import uncollected
@@ -61,22 +63,23 @@ def judge(
 
     If the file is damaged, the lines before the damage are checked. If they have no violation, the exit code is 2.
 
-    A history of transactions on lists may also be in Jepsen's JSON. For the model list-append, the level linearizable
-    means strict-serializable.
+    The history may also be one of Jepsen or Maelstrom, in EDN or JSON. For the model list-append, the level
+    linearizable means strict-serializable.
     """
     with quietly():
         judge_it = judge_named(level, steps, Path.cwd())
     with uncollected():  # a long history has millions of objects, and none of them is garbage
         recorded = _read(file)
-    name = model or recorded.model
     if recorded.damage is not None and not holds_for_prefixes(level):
         raise UserError(
             f"{recorded.damage}. The history cannot be read past this point, and the consistency check for {level!r} "
             "needs a complete history"
         )
-    with quietly():
-        found = model_named(name, Path.cwd()) if name else None
     try:
+        recorded = _prepared(recorded, model, level)
+        name = model or recorded.model
+        with quietly():
+            found = model_named(name, Path.cwd()) if name else None
         verdict = judge_it(recorded.operations, found)
     except WrongOperation as wrong:
         raise UserError(f"{_name_of(file)}:{recorded.line_of(wrong.event)}: {wrong}") from None
@@ -88,6 +91,16 @@ def judge(
         say(f"{recorded.damage}; only the lines before it were judged")
     damaged = recorded.damage is not None and verdict.word != "violation"
     raise typer.Exit(USAGE if damaged else _CODES[verdict.word])
+
+
+def _prepared(recorded: HistoryFile, model: str | None, level: str) -> HistoryFile:
+    """Translate a history of Jepsen for zactor's own models and judges. Those of a user get Jepsen's values."""
+    is_built_in = model in (None, *MODEL_NAMES) and (level in NAMES or level.startswith(BOUNDED))
+    if recorded.lines is None or not is_built_in:
+        return recorded
+    if level == "converges":  # it compares the final reads of any workload
+        return replace(recorded, operations=with_keys(recorded.operations))
+    return translated(recorded, model)
 
 
 def _name_of(file: Path) -> str:
