@@ -31,6 +31,7 @@ from zactor.message import CLIENT_NUMBER, Opaque
 from zactor.plugins import registry
 from zactor.plugins.loaded_code import namesake
 from zactor.sim import swarm
+from zactor.sim.actor_states import state_lines
 from zactor.sim.aimless import aimless_warnings
 from zactor.sim.bounds import constant_of, draw_bounds, tiny
 from zactor.sim.departures import Departures
@@ -676,10 +677,11 @@ class TrialRun:
         faults = dict(sorted(self._nemesis.faults.items()))
         if over.verdict == "ok" and (idle := self._idle()):
             over = TrialEnd("idle", idle)
+        states = state_lines(sim) if over.verdict == "stuck" else ()
         return SeedResult(
             seed=self._plan.seed,
             verdict=over.verdict,
-            because=over.because,
+            because="\n".join((over.because, *states)),
             rule=over.rule,
             trace=sim.trace.hexdigest(),
             events=sim.inputs(),

@@ -12,10 +12,11 @@ from __future__ import annotations
 
 import bisect
 import functools
+import math
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -35,12 +36,17 @@ from zactor.recording.scan import RecordingFacts
 from zactor.sim import runner
 from zactor.sim.failure import FailurePlace
 from zactor.sim.runner import SeedPlan, SeedResult
-from zactor.sim.world import Log, ProcessWorld
+from zactor.sim.world import Log, ProcessWorld, Simulation
 from zactor.topology.model import Instance, Topology
 from zactor.topology.trials import fault_without_time
 
 INPUTS_MAX = 200_000
 """The most inputs that are kept, in about 150 MB. Beyond that, the older half is forgotten."""
+
+MAY_GO_UNNOTICED = frozenset(
+    {"slow_disk", "full_disk", "fail_sync", "misdirect", "refuse", "slow", "far", "lose", "double", "reorder"}
+)
+"""The faults that do nothing until an operation or a frame meets them, which `Simulation.acted` then counts."""
 
 Sort = Literal["start", "message", "timer", "answer", "result"]
 """The sorts of inputs. A result is the end of a sleep, of a sync, or of another operation of the world."""
@@ -73,6 +79,7 @@ class Examination(msgspec.Struct, kw_only=True):
     inputs: dict[int, ActorInput] = {}
     blamed: list[ActorInput] = []
     faults: list[tuple[int, str]] = []  # the time and the text of each fault that was done
+    unnoticed: set[int] = set()  # the indices of the faults that have met no operation and no frame
     ends: list[tuple[int, str]] = []  # when the processes of nodes ended
     is_whole: bool = True  # no input was forgotten
 
@@ -149,6 +156,14 @@ def located(topology: Topology, plan: SeedPlan, result: SeedResult) -> SeedResul
     return msgspec.structs.replace(result, place=examine(topology, plan, result).place())
 
 
+class _OpenFault(NamedTuple):
+    """A fault that nobody has noticed yet. It is noticed if the result of `effects` exceeds `before` in time."""
+
+    effects: Callable[[], int]
+    before: int
+    until_ns: float
+
+
 class _Witness:
     """Collects the inputs of all processes of a run, and joins each to the input that has caused it."""
 
@@ -157,9 +172,11 @@ class _Witness:
         self.texts = _Texts()
         self._wrong_ns = result.wrong_ns
         self._evidence = {(end.client, end.at_ns) for end in result.evidence}
+        self._sim: Simulation | None = None
         self._world: ProcessWorld | None = None  # the process that had the last input
         self._current: ActorInput | None = None  # the last input, until its pass has ended
         self._look: Callable[[ProcessWorld], None] | None = None  # the runner's check of the invariants
+        self._open_faults: dict[int, _OpenFault] = {}  # by their indices
         self._count = 0
         self._is_over = False
         self._last: dict[str, int] = {}  # by actor
@@ -171,6 +188,7 @@ class _Witness:
         """Watch a new incarnation of a process."""
         world = kernel.world
         assert isinstance(world, ProcessWorld)
+        self._sim = world.sim
         if world.sim.after != self._after_pass:
             self._look = world.sim.after
             world.sim.after = self._after_pass
@@ -183,6 +201,8 @@ class _Witness:
             return
         if node == "nemesis" and fields.get("what") == "done":
             text = fault_without_time(fields["fault"])
+            if self._sim is not None:
+                self._open_fault(self._sim)
             self.found.faults.append((at_ns, text))
         elif self._current is not None and self._current.actor == node:
             self._current.logs.append(log)
@@ -240,11 +260,34 @@ class _Witness:
         if answerer is not None:
             self._answers[number] = answerer
 
+    def _open_fault(self, sim: Simulation) -> None:
+        """Begin to look for the effects of the fault that was done just now."""
+        self._notice_faults(sim.now_ns)
+        _, fault, processes, _ = sim.hits[-1]
+        until_ns = sim.now_ns + (fault.for_ns or math.inf)
+        index = len(self.found.faults)
+        if fault.do in MAY_GO_UNNOTICED:
+            self._open_faults[index] = _OpenFault(lambda: sim.acted[fault.do], sim.acted[fault.do], until_ns)
+        elif fault.do == "stall_disk":  # it is counted only at its end, which may lie after the failure
+            machines = [sim.machines[each] for each in processes if each in sim.machines]
+            self._open_faults[index] = _OpenFault(lambda: sum(len(each.files) for each in machines), 0, until_ns)
+        self.found.unnoticed.update(self._open_faults)
+
+    def _notice_faults(self, now_ns: int) -> None:
+        for index, fault in list(self._open_faults.items()):
+            is_noticed = fault.effects() > fault.before
+            if is_noticed:
+                self.found.unnoticed.remove(index)
+            if is_noticed or now_ns > fault.until_ns:
+                del self._open_faults[index]
+
     def _is_past(self, now_ns: int) -> bool:
         self._is_over = self._is_over or (self._wrong_ns is not None and now_ns > self._wrong_ns)
         return self._is_over
 
     def _after_pass(self, world: ProcessWorld) -> None:
+        if not self._is_over:
+            self._notice_faults(world.sim.now_ns)
         self._check(world)
         self._current = None
         if not self._is_past(world.sim.now_ns) and len(world.sim.ends) > len(self.found.ends):

@@ -13,8 +13,9 @@ from __future__ import annotations
 import re
 import statistics
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from itertools import chain, zip_longest
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, pairwise, zip_longest
+from typing import Protocol
 
 import msgspec
 
@@ -23,14 +24,20 @@ from zactor.sim.heap import MILLISECOND_NS, SECOND_NS
 from zactor.trials.causes import ActorInput, Examination
 from zactor.units import format_duration, with_units
 from zactor.values.event_names import BY_USER, OWN_EVENTS, STAMPS
-from zactor.values.phrases import first_few, shortened
+from zactor.values.phrases import counted, first_few, shortened
 from zactor.values.text import one_line
 
 LINES_MAX = 80
-"""The length of a story. Faults and restarts are never folded, so they can make it longer."""
+"""The length of a story, with its faults, its folds and its changes."""
 
-CHOSEN_LINES_MIN = 50
-"""So many lines are chosen beside faults and restarts, however many of those there are."""
+WIDTH_MAX = 200
+"""The most characters of a line: two lines of a screen."""
+
+FIRST_FAULTS = 12
+"""So many faults and restarts come before other lines. Further ones take turns with those."""
+
+FIRST_CHANGES = 4
+"""The same for the inputs with the rarest changes."""
 
 TEXT_LENGTH_MAX = 130
 
@@ -56,13 +63,24 @@ _Values = defaultdict[tuple[str, str], Counter[str]]
 """How often each value occurs, by the kind of a line and the name of a field."""
 
 
+class InputChanges(Protocol):
+    """Knows how inputs have changed the attributes of their actors."""
+
+    def text_for(self, given: ActorInput) -> str:
+        """Return the changes by an input, or ""."""
+
+    def rarest(self, inputs: dict[int, ActorInput]) -> list[int]:
+        """Return the key of the last input with each sort of change, the rarest sort first."""
+
+
 class _Line(msgspec.Struct, kw_only=True):
     """A line of the whole story. `kind` is the name under which it is counted when it is folded."""
 
     at_ns: int
     who: str
     text: str
-    kind: str = ""  # none for a line that is never folded
+    kind: str
+    is_fault: bool = False  # or the end or the restart of a process
     number: int = 0  # of its input
     note: str = ""
     given: ActorInput | None = None  # if the line stands for a message, a timer or a restart
@@ -73,24 +91,34 @@ class _Line(msgspec.Struct, kw_only=True):
         return [(name, value.strip("'")) for name, value in _FIELD.findall(self.text)] or [("", self.text)]
 
 
-def story_of(
-    examination: Examination, because: str, changes_by: Callable[[ActorInput], str] | None = None
-) -> Iterator[str]:
+def story_of(examination: Examination, because: str, changes: InputChanges | None = None) -> Iterator[str]:
     """Yield the lines of the story of a failure. `because` is the sentence of its verdict.
 
-    With `changes_by`, the line of an input is followed by one with the changes of the actor's attributes.
+    With `changes`, the line of an input is followed by one with the changes of the actor's attributes.
     """
     lines = _lines(examination, examination.past(because))
-    shown = {index for index, line in enumerate(lines) if not line.kind}
-    length = _length(shown, len(lines))
-    length_max = max(LINES_MAX, length + CHOSEN_LINES_MIN)
-    for index in _candidates(examination, lines, because):
-        if index not in shown and _length(shown | {index}, len(lines)) > length_max:
+    notes = [] if examination.is_whole else ["the run is too long, and its first inputs are left out"]
+    if examination.unnoticed:
+        notes.append(f"left out: {counted(len(examination.unnoticed), 'fault')} that nobody noticed")
+    inputs = {index: line.given for index, line in enumerate(lines) if line.given is not None}
+    shown: dict[int, str] = {}  # the text of each line's changes
+
+    def add(index: int) -> bool:
+        """Show a line if it fits, and return whether it does."""
+        line = {index: changes.text_for(inputs[index]) if changes and index in inputs else ""}
+        fits = len(notes) + _length(shown | line, len(lines)) <= LINES_MAX
+        if fits:
+            shown.update(line)
+        return fits
+
+    for index in _candidates(examination, lines, because, changes.rarest(inputs) if changes else []):
+        if not add(index):
             break
-        shown.add(index)
-    if not examination.is_whole:
-        yield f"{'...':>10}  the run is too long, and its first inputs are left out"
-    yield from _folded(lines, shown, changes_by)
+    for before, after in pairwise((-1, *sorted(shown), len(lines))):
+        if after - before == 2:  # a single line is better than its fold
+            add(before + 1)
+    yield from (f"{'...':>10}  {note}" for note in notes)
+    yield from (shortened(text, WIDTH_MAX) for text in _folded(lines, shown))
 
 
 # --- all lines
@@ -99,15 +127,15 @@ def _lines(examination: Examination, past: Sequence[ActorInput]) -> list[_Line]:
     usual_ns = statistics.median([each for each in travels_ns.values() if each] or [0])
     late_ns = max(LATE_NS_MIN, LATE_FACTOR * usual_ns)
     blamed = {each.number for each in examination.blamed}
-    lines = [_Line(at_ns=at_ns, who="nemesis", text=text) for at_ns, text in examination.faults]
-    lines += [_Line(at_ns=at_ns, who=name, text="goes down") for at_ns, name in examination.ends if name[:1] != "@"]
+    lines = list(_fault_lines(examination))
     started: set[str] = set()
     senders = {each.source for each in past if each.sender != each.actor and each.actor[:1] != "@"}
     senders |= {each.handler for each in past if each.number in senders}
     for each in past:
         if each.sort == "start":
             if each.actor in started:
-                lines.append(_Line(at_ns=each.at_ns, who=each.actor, text="starts again", given=each))
+                text = "starts again"
+                lines.append(_Line(at_ns=each.at_ns, who=each.actor, text=text, kind=text, is_fault=True, given=each))
             started.add(each.actor)
         elif each.sort != "result":
             line = _line_of(each)
@@ -118,6 +146,15 @@ def _lines(examination: Examination, past: Sequence[ActorInput]) -> list[_Line]:
         lines += _log_lines(each, is_blamed=each.number in blamed)
     lines.sort(key=lambda line: line.at_ns)
     return lines
+
+
+def _fault_lines(examination: Examination) -> Iterator[_Line]:
+    for index, (at_ns, text) in enumerate(examination.faults):
+        if index not in examination.unnoticed:
+            yield _Line(at_ns=at_ns, who="nemesis", text=text, kind=text.partition(" ")[0], is_fault=True)
+    for at_ns, name in examination.ends:
+        if name[:1] != "@":
+            yield _Line(at_ns=at_ns, who=name, text="goes down", kind="goes down", is_fault=True)
 
 
 def _travel_ns(examination: Examination, given: ActorInput) -> int:
@@ -153,14 +190,15 @@ def _log_lines(given: ActorInput, *, is_blamed: bool) -> Iterator[_Line]:
 
 
 # --- the choice
-def _candidates(examination: Examination, lines: Sequence[_Line], because: str) -> Iterator[int]:
-    """Yield the indices of the lines that are worth showing, the most important first."""
+def _candidates(examination: Examination, lines: Sequence[_Line], because: str, rare: list[int]) -> Iterator[int]:
+    """Yield the indices of the lines that are worth showing, the most important first. `rare` have rare changes."""
     blamed = {each.number for each in examination.blamed}
     causes = _direct_causes(examination)
     newest_first = range(len(lines))[::-1]
-    yield from (index for index in newest_first if lines[index].number in blamed)
     of_causes = [index for index in newest_first if lines[index].number in causes]
-    yield from of_causes
+    faults = list(_in_turns(lines, [index for index in newest_first if lines[index].is_fault]))
+    of_blamed = [index for index in newest_first if lines[index].number in blamed]
+    yield from _alternating(dict.fromkeys(of_blamed + of_causes), rare[:FIRST_CHANGES], faults[:FIRST_FAULTS])
     yield from newest_first[:LAST_LINES]
     values: _Values = defaultdict(Counter)
     for line in lines:
@@ -168,10 +206,11 @@ def _candidates(examination: Examination, lines: Sequence[_Line], because: str) 
             values[line.kind, name][value] += 1
     named = set(re.findall(r"[\w./-]*\w", because))
     fields = {(name, value) for index in of_causes for name, value in lines[index].fields() if name}
-    yield from _sharing(lines, {field for field in fields if field[1] in named}, values)[:SHARING_MAX]
+    sharing = _sharing(lines, {field for field in fields if field[1] in named}, values)[:SHARING_MAX]
     new = _new(lines, values)
     first_fault_ns = min((at_ns for at_ns, _ in examination.faults), default=0)
-    yield from _in_turns(lines, [index for index in new if lines[index].at_ns >= first_fault_ns])
+    after_faults = _in_turns(lines, [index for index in new if lines[index].at_ns >= first_fault_ns])
+    yield from _alternating(chain(sharing, after_faults), rare, faults)
     yield from _in_turns(lines, _sharing(lines, fields, values))
     yield from _in_turns(lines, new)
 
@@ -205,7 +244,7 @@ def _new(lines: Sequence[_Line], values: _Values) -> list[int]:
     telling = {field for field, counts in values.items() if len(counts) <= max(FEW, counts.total() // 20)}
     firsts: dict[object, int] = {}
     for index, line in enumerate(lines):
-        if line.is_idle:
+        if line.is_idle or line.is_fault:
             continue
         fields = [(name, value) for name, value in line.fields() if (line.kind, name) in telling]
         if line.who[:1] == "@":  # its messages have fields such as its own number
@@ -219,32 +258,31 @@ def _in_turns(lines: Sequence[_Line], indices: Sequence[int]) -> Iterator[int]:
     by_kind: defaultdict[str, list[int]] = defaultdict(list)
     for index in indices:
         by_kind[lines[index].kind].append(index)
-    return (index for index in chain(*zip_longest(*by_kind.values())) if index is not None)
+    return _alternating(*by_kind.values())
 
 
-def _length(shown: set[int], count: int) -> int:
-    """Return the number of printed lines: those that are shown, and one for each stretch between them."""
-    return len(shown) + sum(index + 1 not in shown and index + 1 < count for index in (-1, *shown))
+def _alternating(*sources: Iterable[int]) -> Iterator[int]:
+    return (index for index in chain(*zip_longest(*sources)) if index is not None)
+
+
+def _length(shown: dict[int, str], count: int) -> int:
+    """Return the number of printed lines: those that are shown, their changes, and one for each stretch between."""
+    folds = sum(index + 1 not in shown and index + 1 < count for index in (-1, *shown))
+    return len(shown) + sum(map(bool, shown.values())) + folds
 
 
 # --- the text
-def _folded(lines: Sequence[_Line], shown: set[int], changes_by: Callable[[ActorInput], str] | None) -> Iterator[str]:
+def _folded(lines: Sequence[_Line], shown: dict[int, str]) -> Iterator[str]:
     width = max((len(lines[index].who) for index in shown), default=0)
-    start = 0
-    for index in (*sorted(shown), len(lines)):
-        hidden = lines[start:index]
-        if len(hidden) == 1:
-            yield from _texts_of(hidden[0], width, changes_by)
-        elif hidden:
-            counts = Counter(line.kind for line in hidden).most_common()
-            yield f"{'...':>10}  {first_few([f'{count:,} {kind}' for kind, count in counts], 5)}"
+    for before, index in pairwise((-1, *sorted(shown), len(lines))):
+        if hidden := lines[before + 1 : index]:
+            faults = Counter(line.kind for line in hidden if line.is_fault).most_common()
+            others = Counter(line.kind for line in hidden if not line.is_fault).most_common()
+            texts = [[f"{count:,} {kind}" for kind, count in counts] for counts in (faults, others) if counts]
+            yield f"{'...':>10}  {'faults: ' if faults else ''}{'; '.join(first_few(each, 5) for each in texts)}"
         if index < len(lines):
-            yield from _texts_of(lines[index], width, changes_by)
-        start = index + 1
-
-
-def _texts_of(line: _Line, width: int, changes_by: Callable[[ActorInput], str] | None) -> Iterator[str]:
-    text = shortened(one_line(line.text), TEXT_LENGTH_MAX)
-    yield f"{line.at_ns / SECOND_NS:10.6f}  {line.who:<{width}}  {text}{line.note}"
-    if changes_by is not None and line.given is not None and (changes := changes_by(line.given)):
-        yield f"{'':10}  {'':{width}}    => {one_line(changes)}"
+            line = lines[index]
+            text = shortened(one_line(line.text), TEXT_LENGTH_MAX)
+            yield f"{line.at_ns / SECOND_NS:10.6f}  {line.who:<{width}}  {text}{line.note}"
+            if shown[index]:
+                yield f"{'':10}  {'':{width}}    => {one_line(shown[index])}"

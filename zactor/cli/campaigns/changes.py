@@ -10,11 +10,11 @@ import re
 import shlex
 import sys
 import tempfile
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
-from operator import attrgetter, itemgetter
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from operator import itemgetter
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from zactor.cli.change_texts import InputTexts
 from zactor.cli.commands.replay import watch_replay
@@ -40,8 +40,10 @@ from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.world import Log
 from zactor.topology.model import Topology
 from zactor.trials.causes import ActorInput
+from zactor.trials.rare_changes import ChangeRarity
 from zactor.trials.recorded_sim import run_recorded
-from zactor.values.phrases import counted
+from zactor.trials.story import WIDTH_MAX
+from zactor.values.phrases import counted, shortened
 from zactor.values.text import one_line
 
 ACTORS_MAX = 5
@@ -51,13 +53,19 @@ STORY_ACTORS_MAX = 30
 """The most actors whose changes a story has, for the same reason."""
 
 LAST_LINES = 4
-"""So many of the inputs that were the last to change an attribute are shown of each actor: those of the rarest."""
+"""So many of the inputs that were the last with a sort of change are shown of each actor: those of the rarest."""
 
 NAMED_LINES = 4
 """So many further inputs are shown because the invariant's sentence names a key or a value of their changes."""
 
 RARE = 12
 """A key or a value in more changes of one attribute is routine, and is in the sentence only by chance."""
+
+CHANGES_WIDTH = 160
+"""The room for the changes in a line of a story."""
+
+SHORT_VALUE = 40
+"""The most characters of a value among changes that do not all fit their line."""
 
 ROUNDING_NS = 10
 """The true time of an input is computed from a clock that drifts, and may be too late by so much."""
@@ -91,21 +99,41 @@ def _actors_in(folder: Path) -> list[str]:
     return list(names)
 
 
-def _follow(folder: Path, actor: str, until_ns: int | None, on_change: Callable[[ChangedBy], None]) -> None:
-    """Replay an actor, and give each input that has changed it up to a time to `on_change`."""
+def _changes_of(folder: Path, actor: str, until_ns: int | None) -> list[ChangedBy]:
+    """Replay an actor, and return the inputs that have changed it up to a time, and before any turn that differs."""
     texts = InputTexts(folder)
+    found: list[ChangedBy] = []
 
     def note(each: WatchedInput, changes: list[Change]) -> None:
         at_ns = texts.time_ns(each)
         if until_ns is None or at_ns <= until_ns + ROUNDING_NS:
-            on_change(ChangedBy(at_ns, watch.reported, each, changes))
+            found.append(ChangedBy(at_ns, watch.reported, each, changes))
 
     watch = ChangeWatch(note)
     try:
         if watch_replay(folder, actor, watch) != OK:
             say(f"later changes of {actor} are missing, since its replay differs from the run")
+            while found and watch.last is not None and found[-1].each.now_ns == watch.last.now_ns:
+                found.pop()
     except UserError as problem:
         say(f"the changes of {actor} are missing: {problem}")
+    return found
+
+
+def _rarity_of(by_actor: Iterable[list[ChangedBy]]) -> ChangeRarity:
+    """Count the changes by messages and timers. A start sets each attribute, which says nothing."""
+    return ChangeRarity([change for own in by_actor for each in own if each.each.ids for change in each.changes])
+
+
+def _fitted(changes: list[Change], rank: Callable[[Change], Any], width: int) -> str:
+    """Describe changes in about `width` characters. If they do not all fit, those with the lowest rank stay."""
+    if len(text := "; ".join(change_texts(changes))) <= width:
+        return text
+    first, *others = change_texts(sorted(changes, key=rank), length_max=SHORT_VALUE)
+    while others and len(longer := f"{first}; {others[0]}") <= width - len("; ..."):
+        first = longer
+        del others[0]
+    return f"{first}; ..." if others else first
 
 
 # --- after a broken invariant
@@ -125,14 +153,30 @@ def print_last_changes(result: SeedResult, folder: Path) -> None:
     actors = _actors_in(folder)
     first = [*([] if result.place is None else [result.place.replay, result.place.actor]), *words]
     ordered = list(dict.fromkeys([*(name for name in first if name in actors), *actors]))
-    for actor in ordered[:ACTORS_MAX]:
-        last = _LastChanges(result.because)
-        _follow(folder, actor, result.wrong_ns, last.add)
+    found = {actor: _changes_of(folder, actor, result.wrong_ns) for actor in ordered[:ACTORS_MAX]}
+    rarity = _rarity_of(found.values())
+    for actor, own in found.items():
+        last = _LastChanges(result.because, rarity)
+        for changed in own:
+            last.add(changed)
         if lines := last.lines(InputTexts(folder), has_latest=actor == ordered[0]):
             sys.stdout.write(f"  selected changes of {one_line(actor)} ({len(lines)} of {last.count:,}):\n")
-            sys.stdout.writelines(f"    {line}\n" for line in lines)
+            sys.stdout.writelines(f"{shortened(f'    {line}', WIDTH_MAX)}\n" for line in lines)
     if len(ordered) > ACTORS_MAX:
         sys.stdout.write(f"  and {counted(len(ordered) - ACTORS_MAX, 'further actor')}\n")
+    _say_rarest_step(result, folder, found, rarity)
+
+
+def _say_rarest_step(result: SeedResult, folder: Path, found: dict[str, list[ChangedBy]], rarity: ChangeRarity) -> None:
+    """Say how to replay the rarest step of any actor. The actor at which an invariant breaks may be only the victim."""
+    inputs = [(actor, each) for actor, own in found.items() for each in own if each.each.ids]
+    inputs.sort(key=lambda pair: -pair[1].at_ns)
+    steps = [(change, actor, each) for actor, each in inputs for change in filter(rarity.is_step, each.changes)]
+    if steps := [step for step in steps if rarity.count_of(step[0]) <= RARE]:
+        change, actor, changed = min(steps, key=lambda step: rarity.rank(step[0]))
+        command = f"{command_name()} replay {shlex.quote(actor)} -r {shlex.quote(shown(folder))} --changes"
+        step = one_line(change_texts([change], length_max=SHORT_VALUE)[0])
+        say(f"seed {result.seed}: see a rare step ({step}) with: {command} --message {format_id(changed.each.ids[0])}")
 
 
 def say_changes_command(result: SeedResult, folder: Path) -> None:
@@ -150,13 +194,14 @@ class _LastChanges:
     The very last inputs would often be heartbeats, which change only a deadline.
     """
 
-    def __init__(self, sentence: str) -> None:
+    def __init__(self, sentence: str, rarity: ChangeRarity) -> None:
+        self._rarity = rarity
         words = _WORD.findall(_TUPLE.sub("", sentence))
         self._values = {word for word in words if not _SMALL_NUMBER.fullmatch(word)}
         self._keys = self._values | set(_POSITION.findall(sentence))
         self.count = 0
-        self._by_attribute: dict[str, ChangedBy] = {}
-        self._counts: Counter[str] = Counter()  # of the changes of each attribute
+        self._by_sort: dict[object, tuple[Change, ChangedBy]] = {}  # the last change of each sort
+        self._latest: list[ChangedBy] = []
         self._by_word: defaultdict[tuple[str, str], list[ChangedBy]] = defaultdict(list)  # by attribute and word
         self._restart: list[ChangedBy] = []
 
@@ -167,8 +212,8 @@ class _LastChanges:
         for change in changed.changes:
             attribute = attribute_of(change)
             if changed.each.ids:  # the first start sets each attribute, which says nothing
-                self._by_attribute[attribute] = changed
-                self._counts[attribute] += 1
+                self._by_sort[self._rarity.sort_of(change)] = change, changed
+                self._latest = [changed]
             for word in () if changed.each.sort == "start" else sorted(self._words_in(change)):
                 if len(self._by_word[attribute, word]) <= RARE:
                     self._by_word[attribute, word].append(changed)
@@ -178,14 +223,15 @@ class _LastChanges:
         return self._keys.intersection(_keys_in(change)) | self._values.intersection(_values_in(change))
 
     def lines(self, texts: InputTexts, *, has_latest: bool) -> list[str]:
-        """Return the last restart, the last change of some attributes, and the last changes that the sentence names.
+        """Return the last restart, the last change of some sorts, and the last changes that the sentence names.
 
-        An attribute that changes seldom, as a role does, says more than one that changes with each request. Likewise,
+        A rare change, such as a step between two roles, says more than one that comes with each request. Likewise,
         a word that few changes have, such as the id of an order, says more than a word such as "committed".
         """
-        names = [name for name in self._counts if not name.endswith("_ns")] or list(self._counts)
-        rarest = [self._by_attribute[name] for name in sorted(names, key=self._counts.__getitem__)]
-        latest = sorted(self._by_attribute.values(), key=attrgetter("number"))[-1:] if has_latest else []
+        ranked = sorted(self._by_sort.values(), key=lambda pair: self._rarity.rank(pair[0]))
+        rarest = [each for change, each in ranked if not attribute_of(change).endswith("_ns")]
+        rarest = rarest or [each for _, each in ranked]
+        latest = self._latest if has_latest else []
         last = {each.number: each for each in (*latest, *rarest)}
         rare = sorted((own for own in self._by_word.values() if len(own) <= RARE), key=len)
         named = {each.number: each for own in rare for each in reversed(own)}
@@ -195,8 +241,16 @@ class _LastChanges:
         lines = []
         for _, changed in sorted(chosen.items()):
             named_first = sorted(changed.changes, key=lambda change: not self._words_in(change))
-            lines.append(texts.line(changed.each, named_first))
+            line = texts.line(changed.each, named_first)
+            if len(line) > WIDTH_MAX - 4:
+                start, _, number = texts.heading(changed.each, SHORT_VALUE).rpartition("  ")
+                head = f"{shortened(start, WIDTH_MAX // 2)}  {number}  {'FAILED; ' if changed.each.failure else ''}"
+                line = one_line(head + _fitted(named_first, self._rank, WIDTH_MAX - 4 - len(head)))
+            lines.append(line)
         return lines
+
+    def _rank(self, change: Change) -> tuple[int, ...]:
+        return not (self._rarity.is_step(change) or self._words_in(change)), *self._rarity.rank(change)
 
 
 def _keys_in(change: Change) -> Iterator[str]:
@@ -224,10 +278,7 @@ def _all_changes(
         actors = _actors_in(folder)
         if len(actors) > STORY_ACTORS_MAX:
             say(f"the story has the changes of the first {STORY_ACTORS_MAX} of {len(actors):,} actors")
-        found: dict[str, list[ChangedBy]] = {actor: [] for actor in actors[:STORY_ACTORS_MAX]}
-        for actor, own in found.items():
-            _follow(folder, actor, None, own.append)
-    return found
+        return {actor: _changes_of(folder, actor, None) for actor in actors[:STORY_ACTORS_MAX]}
 
 
 @capture.listening(InTurns(is_simulated=True))
@@ -252,7 +303,9 @@ class StoryChanges:
     def __init__(self, topology: Topology, plan: SeedPlan) -> None:
         self._by_id: defaultdict[tuple[str, int], list[Change]] = defaultdict(list)
         self._restarts: defaultdict[str, list[ChangedBy]] = defaultdict(list)
-        for actor, own in _all_changes(topology, plan, None).items():
+        found = _all_changes(topology, plan, None)
+        self._rarity = _rarity_of(found.values())
+        for actor, own in found.items():
             for changed in own:
                 if changed.each.sort == "restart":
                     self._restarts[actor].append(changed)
@@ -266,4 +319,12 @@ class StoryChanges:
             changes = [change for restart in restarts for change in restart.changes]
         else:
             changes = self._by_id.get((given.address, given.id), [])
-        return "; ".join(change_texts(changes))
+        return _fitted(changes, self._rarity.rank, CHANGES_WIDTH)
+
+    def rarest(self, inputs: dict[int, ActorInput]) -> list[int]:
+        """Return the key of the last input with each sort of change, the rarest sort first."""
+        last = {}
+        for key, given in inputs.items():
+            for change in self._by_id.get((given.address, given.id), ()):
+                last[self._rarity.sort_of(change)] = self._rarity.rank(change), key
+        return list(dict.fromkeys(key for _, key in sorted(last.values())))

@@ -197,7 +197,7 @@ def run_again(
     if record != "off":
         if recorded != kept and kept.is_dir():
             say(f"the recordings of the saved failure stay in {shown(kept)}")
-        show_recorded(topology, result, recorded, has_last_changes=not as_json)
+        show_recorded(topology, result, recorded, has_last_changes=not (as_json or story))
     if result.verdict in FAILURES:
         return VIOLATION
     return OK if result.verdict == "ok" else FAILED
@@ -217,8 +217,8 @@ def _recurrence_text(result: SeedResult, bundle: Bundle, path: Path) -> str:
 
 
 def _print_story(topology: Topology, plan: SeedPlan, result: SeedResult, *, changes: bool) -> None:
-    changes_by = StoryChanges(topology, plan).text_for if changes else None
+    changed = StoryChanges(topology, plan) if changes else None
     for bound, value in plan.bounds.items():
         sys.stdout.write(f"{'with':>10}  {bound} = {value}\n")
-    for line in story_of(examine(topology, plan, result), result.because, changes_by):
+    for line in story_of(examine(topology, plan, result), result.because, changed):
         sys.stdout.write(f"{line}\n")
