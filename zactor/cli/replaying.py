@@ -16,6 +16,7 @@ from zactor.cli.common import DIFFERS, FAILED, OK, print_json, say
 from zactor.cli.gaps import moment
 from zactor.cli.message_args import with_fields
 from zactor.cli.replaycode import Project, instances_of
+from zactor.cli.selection import note_of
 from zactor.debug.alone import OnLog
 from zactor.debug.coverage import first_turn_ns
 from zactor.debug.log_fields import FieldReport, LogFieldComparison
@@ -26,6 +27,7 @@ from zactor.errors import UserError
 from zactor.message import format_id
 from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, Recording, read, version_of
 from zactor.seams.seam import Seam
+from zactor.sim.escapes import as_simulated
 from zactor.values.text import did_you_mean, harmless, one_line
 from zactor.version import VERSION
 
@@ -169,9 +171,10 @@ def _nodes_of(path: Path) -> set[str]:
         raise UserError(f"{path}: cannot read the list of its nodes: {problem}") from None
 
 
-def run_replay(run: Callable[[], ReplayOutcome], as_json: bool) -> ReplayOutcome:
-    """Run a replay. With `as_json`, the actor prints to standard error, since its text is no JSON."""
-    with contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout):
+def run_replay(run: Callable[[], ReplayOutcome], request: ReplayRequest) -> ReplayOutcome:
+    """Run a replay. With `--json`, the actor prints to standard error, since its text is no JSON."""
+    packages = as_simulated() if note_of(request.where).has_package_readings else contextlib.nullcontext()
+    with packages, contextlib.redirect_stdout(sys.stderr if request.as_json else sys.stdout):
         return run()
 
 

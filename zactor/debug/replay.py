@@ -200,6 +200,8 @@ class Replay(IdleTap):
 
     def reading(self, _cell: Cell, value: Any) -> Any:
         """Return the recorded reading of a clock, in the type of the `value` that the replay's own clock gave."""
+        if value.__class__ is dict:
+            return self._surroundings.packages.take(value, is_exact=self._watched is not None)
         told: Any = self._surroundings.next_answer("clock")
         if told.__class__ is int:
             return told
@@ -258,7 +260,7 @@ class Replay(IdleTap):
             if not self._has_reached_damage():
                 raise
             difference = self._difference(self._damaged_input(f"the damaged input cannot be replayed: {problem!r}"))
-        if self._watched is not None and not stopped_at:
+        if self._watched is not None and not stopped_at and difference is None:
             try:
                 self._watched.end()  # of an input within which the replay has ended
             except Stopped:
@@ -302,6 +304,10 @@ class Replay(IdleTap):
             if last_id is None and index + 1 < len(story.turns):
                 last_id = story.turns[index + 1].sequence
             self._comparison.look_for_missing(last_id)
+            # After a boot, `on_start` follows, and a watch shows both as one.
+            is_starting = turn.inputs and turn.inputs[0].tag == "boot" and self._cell.commands
+            if self._watched is not None and not is_starting:
+                self._watched.end()
         self._comparison.look_for_unanswered()
         if story.damaged:
             raise self._damage_without_difference(story.damaged[0])
@@ -380,9 +386,6 @@ class Replay(IdleTap):
         kernel.queue.clear()  # only the recording says when the next turn is
         if self._surroundings.unraised is not None:
             raise self._surroundings.unraised
-        is_starting = first.tag == "boot" and self._cell.commands  # `on_start` follows, and a watch shows both as one
-        if self._watched is not None and not is_starting:
-            self._watched.end()
 
     def _boot(self, given: Any) -> None:
         if self._cell.state == "stopped":  # the node was started again while its process went on

@@ -13,6 +13,7 @@ from typing import Any
 from zactor.actor import Actor
 from zactor.debug.comparison import OutputComparison
 from zactor.debug.outcome import Differs, Failures
+from zactor.debug.package_readings import PackageReadings
 from zactor.errors import Failure, NeverAnswered
 from zactor.kernel.actors.dispatcher import Dispatcher
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
@@ -37,6 +38,7 @@ class RecordedSurroundings:
         self._comparison = comparison
         self._answers: dict[str, deque[Any]] = {}  # by tag: the recorded immediate results of this turn's calls
         self._turn: Turn | None = None
+        self.packages = PackageReadings()
         self.failures = Failures()
         self.unraised: Differs | None = None
         """A difference that could not be raised where it was found."""
@@ -56,6 +58,7 @@ class RecordedSurroundings:
                 self._answers[each.tag].append(each.values)
             else:
                 others.append(each)
+        self._answers["clock"] = self.packages.begin_turn(self._answers["clock"], turn.when.now_ns)
         return others
 
     def next_answer(self, tag: str) -> Any:

@@ -4,7 +4,8 @@ Inside `guarded`, these functions are replaced by guards that check their caller
 as a call of the library's caller, so `uuid.uuid4()` is found in the actor. zactor itself may use everything.
 
 To refuse all other callers would shut out most steps, and each library that reads a time or draws an id. So
-installed packages and steps get virtual clocks and random numbers, which follow from the seed.
+installed packages and steps get virtual clocks and random numbers, which follow from the seed. The rarer clocks of
+`time` are virtual for actors, too. `package_world.py` has these values, and brings them into a replay.
 
 `datetime.now` is replaced within its class. A substitute for the class `datetime` would break pydantic, and every
 other library that recognises types by identity.
@@ -17,6 +18,7 @@ import ctypes
 import datetime
 import functools
 import io
+import itertools
 import os
 import random
 import socket
@@ -27,7 +29,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from types import ClassMethodDescriptorType, FrameType, FunctionType, MethodType
 from typing import Any, NamedTuple
@@ -36,6 +38,8 @@ from zactor.errors import ZactorError
 from zactor.introspection.heap import mapping_behind
 from zactor.kernel.events import step_owner
 from zactor.sim.heap import WALL_NS
+from zactor.sim.package_world import SPIN_READINGS, PackageWorld, running_cell
+from zactor.sim.spinning import SPIN_WARNINGS
 
 
 class SimulationEscape(ZactorError):
@@ -95,32 +99,62 @@ StandIns = dict[Callable[..., Any], Callable[..., Any]]
 sleeps_s: list[float] = []
 """For each running `timed_stand_in`, the seconds that its function has slept so far."""
 
-READ_NS = 1_000
-"""Each reading advances the virtual clocks by this time, so no duration is 0, and a loop that watches the time ends."""
 
+class _Watch(PackageWorld):
+    """The state of one `guarded` block: its escapes, its virtual clocks, and its random generators."""
 
-class _Watch:
-    """The state of one `guarded` block: its escapes, its virtual clocks, and its random generator."""
-
-    def __init__(self, is_on: Callable[[], bool], now_ns: Callable[[], int], seed: int) -> None:
+    def __init__(self, is_on: Callable[[], bool], now_ns: Callable[[], int], seed: int, *, refuses: bool) -> None:
+        super().__init__(lambda: now_ns() + int(sum(sleeps_s) * 1e9), seed, _warn_of_spin)
         self.is_on = is_on
+        self.refuses = refuses
         self.thread = threading.get_ident()
         self.escapes: list[str] = []
-        self.rng = random.Random(f"{seed}/libraries")  # noqa: S311
-        self._now_ns = now_ns
-        self._gain_ns = 0
-
-    def monotonic_ns(self) -> int:
-        self._gain_ns += READ_NS
-        return self._now_ns() + int(sum(sleeps_s) * 1e9) + self._gain_ns
-
-    def wall_s(self) -> float:
-        return (WALL_NS + self.monotonic_ns()) / 1e9
 
 
 _watches: list[_Watch] = []
 
+_WALL_CLOCKS = (time.CLOCK_REALTIME, *((5, 8, 11) if hasattr(time, "CLOCK_TAI") else ()))
+"""The ids of the clocks that count from 1970. Linux also has a coarse one, one for alarms, and TAI."""
+
+_WALL_STEP_NS = 300
+"""The seconds since 1970 are a float, which would not show a much smaller step."""
+
+
+def _clock_ns(watch: _Watch, clock: int = time.CLOCK_MONOTONIC) -> int:
+    time.clock_getres(clock)  # raises for a clock that does not exist
+    return WALL_NS + watch.monotonic_ns(_WALL_STEP_NS) if clock in _WALL_CLOCKS else watch.monotonic_ns(1)
+
+
+_RARE_CLOCKS: dict[str, Callable[..., Any]] = {
+    **dict.fromkeys(("time.clock_gettime_ns", "time.process_time_ns", "time.thread_time_ns"), _clock_ns),
+    **dict.fromkeys(
+        ("time.clock_gettime", "time.process_time", "time.thread_time"), lambda *values: _clock_ns(*values) / 1e9
+    ),
+    "time.gmtime": lambda watch, _=None: time.gmtime(watch.wall_s(1)),
+    "time.localtime": lambda watch, _=None: time.localtime(watch.wall_s(1)),
+    "time.ctime": lambda watch, _=None: time.ctime(watch.wall_s(1)),
+    "time.asctime": lambda watch: time.ctime(watch.wall_s(1)),
+    "time.strftime": lambda watch, form: time.strftime(form, time.localtime(watch.wall_s(1))),
+}
+
+_NO_ESCAPES = frozenset((*_RARE_CLOCKS, _SECRETS, "Random.seed"))
+"""The functions that are virtual for an actor's own code, too."""
+
+_PURE_WITH = {
+    **dict.fromkeys(("time.gmtime", "time.localtime", "time.ctime", "time.asctime"), 0),
+    **dict.fromkeys(("time.strftime", "Random.seed"), 1),
+}
+"""The position of the argument, a time or a seed, with which a function asks the system for nothing."""
+
+
+def _seed(watch: _Watch, generator: random.Random, a: Any = None, version: int = 2) -> None:
+    random.Random.seed(generator, watch.seeds.getrandbits(64) if a is None else a, version)
+
+
 _VIRTUAL: dict[str, Callable[..., Any]] = {
+    **_RARE_CLOCKS,
+    "Random.seed": _seed,
+    "random.seed": lambda watch, *values, **named: _seed(watch, watch.rng, *values, **named),
     "time.time": _Watch.wall_s,
     "time.time_ns": lambda watch: WALL_NS + watch.monotonic_ns(),
     **dict.fromkeys(("time.monotonic", "time.perf_counter"), lambda watch: watch.monotonic_ns() / 1e9),
@@ -146,14 +180,15 @@ def _always() -> bool:
 
 @contextmanager
 def guarded(
-    is_on: Callable[[], bool] = _always, now_ns: Callable[[], int] = lambda: 0, seed: int = 0
+    is_on: Callable[[], bool] = _always, now_ns: Callable[[], int] = lambda: 0, seed: int = 0, *, refuses: bool = True
 ) -> Iterator[list[str]]:
     """Within a `with`, raise `SimulationEscape` where an actor makes a forbidden call.
 
     Each such call is also added to the yielded list, since the actor may catch the error. While `is_on` returns
-    False, all calls are real. `now_ns` and `seed` drive the virtual clocks and random numbers.
+    False, all calls are real. `now_ns` and `seed` drive the virtual clocks and random numbers. Without `refuses`,
+    a forbidden call is real.
     """
-    watch = _Watch(is_on, now_ns, seed)
+    watch = _Watch(is_on, now_ns, seed, refuses=refuses)
     if not _watches:
         _install(is_guarded=True)
     _watches.append(watch)
@@ -163,6 +198,11 @@ def guarded(
         _watches.remove(watch)
         if not _watches:
             _install(is_guarded=False)
+
+
+def as_simulated() -> AbstractContextManager[object]:
+    """Within a `with`, let the packages of a replayed actor ask the replay for the time and for random numbers."""
+    return guarded(lambda: running_cell() is not None, refuses=False)
 
 
 def watch_this_thread() -> None:
@@ -181,6 +221,25 @@ def escape(because: str) -> SimulationEscape:
     if _watches:
         _watches[-1].escapes.append(text)
     return SimulationEscape(text)
+
+
+def _warn_of_spin() -> None:
+    """Warn of the user's line that reads the clock now, and name the last lines of packages on the way."""
+    stack = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_stack(sys._getframe())]
+    places = []
+    for file, line in itertools.dropwhile(lambda each: each[0].startswith(_OWN), stack):
+        if file.startswith(_OWN):
+            break
+        places.append(f"{file}:{line}")
+        if is_users_file(file):
+            break
+    *inner, place = places or ["a step"]
+    through = f" (at {', called from '.join(inner[:2])})" if inner else ""
+    SPIN_WARNINGS.warn(
+        place,
+        f"this line seems to spin on the clock, which it has read {SPIN_READINGS:,} times in one handler{through}. A "
+        "reading takes 1 µs of simulated time, so the simulation may be very slow; shorten the wait, or use a timer",
+    )
 
 
 # --- the guards
@@ -205,17 +264,19 @@ class _Guard:
         if watch is None or not watch.is_on() or watch.thread != threading.get_ident():
             return self._original(*values, **named)
         name = self._name
+        if name in _PURE_WITH and len(values) > _PURE_WITH[name] and values[_PURE_WITH[name]] is not None:
+            return self._original(*values, **named)
         if name == "time.sleep" and (sleeps_s or step_owner.get()):
             if sleeps_s:
                 sleeps_s[-1] += max(0, *values)
             return None
         caller = _caller_of(sys._getframe(1))
-        if caller.is_package or (caller.place and (step_owner.get() or name == _SECRETS)):
+        if caller.is_package or (caller.place and (step_owner.get() or name in _NO_ESCAPES)):
             if name in _VIRTUAL:
                 return _VIRTUAL[name](watch, *values, **named)
             if name.startswith("random."):
                 return getattr(watch.rng, name.removeprefix("random."))(*values, **named)
-        if not caller.place or (caller.is_package and _reads_package(name, values)):
+        if not (caller.place and watch.refuses) or (caller.is_package and _reads_package(name, values)):
             return self._original(*values, **named)
         if step_owner.get():
             raise escape(
@@ -291,7 +352,9 @@ class _Replacement(NamedTuple):
 
 
 def _replacements() -> Iterator[_Replacement]:
-    for owner, names, instead in (*FORBIDDEN, (random, ("_urandom",), CHANCE)):
+    clocks = tuple(name.removeprefix("time.") for name in _RARE_CLOCKS)
+    allowed = [(time, clocks, CLOCK), (random, ("_urandom",), CHANCE), (random.Random, ("seed",), CHANCE)]
+    for owner, names, instead in (*FORBIDDEN, *allowed):
         for name in names:
             if (original := getattr(owner, name, None)) is not None:
                 yield _Replacement(owner, name, original, _Guard(f"{owner.__name__}.{name}", original, instead))

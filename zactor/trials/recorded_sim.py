@@ -144,4 +144,5 @@ def _trial_note(
         trace=result.trace,
         bounds=plan.bounds,
         in_flight=in_flight,
+        has_package_readings=True,
     )

@@ -10,8 +10,9 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from itertools import islice
+from multiprocessing.connection import Connection
 from pathlib import Path
 
 import msgspec
@@ -26,6 +27,7 @@ from zactor.sim.heap import START_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.search.seed import DoubtfulFailure, search
 from zactor.sim.search.storm import CuePair
+from zactor.sim.spinning import SPIN_WARNINGS
 from zactor.sim.tally import Tally
 from zactor.sim.world import Log
 from zactor.system.own_process import die_with_parent
@@ -146,7 +148,10 @@ def in_workers(
 ) -> Generator[SeedReport, None, None]:
     """Run seeds in `jobs` processes. At Ctrl-C, yield those that are finished, end the processes, and raise again."""
     others = set(multiprocessing.active_children())
-    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), die_with_parent, (os.getpid(),))
+    reader, writer = multiprocessing.Pipe(duplex=False)
+    with _ctrl_c_held():
+        threading.Thread(target=_print_warnings, args=(reader,), daemon=True).start()
+    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), _begin_worker, (os.getpid(), writer))
     waiting: deque[Future[SeedReport]] = deque()
     try:
         while True:
@@ -170,6 +175,19 @@ def in_workers(
         for worker in set(multiprocessing.active_children()) - others if waiting else ():
             worker.kill()
         pool.shutdown()
+        writer.close()
+
+
+def _begin_worker(parent: int, warnings: Connection) -> None:
+    die_with_parent(parent)
+    SPIN_WARNINGS.forward = warnings.send  # a pipe does not mix such short writes
+
+
+def _print_warnings(reader: Connection) -> None:
+    """Print the warnings of all workers as they come, until the campaign ends."""
+    with reader, suppress(EOFError):
+        while True:
+            SPIN_WARNINGS.warn(*reader.recv())
 
 
 @contextmanager

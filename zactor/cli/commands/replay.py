@@ -289,7 +289,7 @@ def _replay_all(request: ReplayRequest) -> int:
         count += trial.fed_count()
         trial.skips_last_turn = incarnation in crashes and request.debugger is None and is_fatal(trial.run)
         with fields.listening():
-            outcome = run_replay(trial.run, as_json)
+            outcome = run_replay(trial.run, request)
         sys.settrace(None)
         mark_seen(where / recording.name)
         if not as_json:
@@ -366,7 +366,7 @@ def _what_if(request: ReplayRequest, message: str) -> int:
                 break
     else:
         raise not_fed(node, message, fed, count)
-    outcome = run_replay(trial.run, request.as_json)
+    outcome = run_replay(trial.run, request)
     return show_what_if(recording, outcome, trial, trial.deeds, request.as_json)
 
 

@@ -68,7 +68,7 @@ def _each_stay(request: ReplayRequest) -> int:
         trial = trials[kind]
         trial.state_of = _state_of_run
         with fields.listening():
-            outcome = run_replay(functools.partial(trial.run, kind, own), as_json)
+            outcome = run_replay(functools.partial(trial.run, kind, own), request)
         mark_seen(where / name)
         code = max(code, report_outcome(request, _only_head(head), outcome, fields.take_report()))
         say_start(where, head, is_oldest=own[0] is stays[0] and not stays[0].is_new)
@@ -132,7 +132,7 @@ def _what_if(request: ReplayRequest, message: str) -> int:
     assert kind is not None, "its recording names the node"
     trial = EntityWhatIf(wanted, request.change, request.node, request.on_log, request.stop_at, request.debugger)
     trial.state_of = _state_of_run
-    outcome = run_replay(functools.partial(trial.run, kind, own), request.as_json)
+    outcome = run_replay(functools.partial(trial.run, kind, own), request)
     if stays[start + len(own) :] and not trial.ended:
         trial.ended = f"{stays[start + len(own)].recording} goes on with the state of the run"
     return show_what_if(_only_head(head), outcome, trial, trial.effects, request.as_json)

@@ -27,6 +27,7 @@ from zactor.actor import Actor
 from zactor.clocks.clock import Interval
 from zactor.debug.alone import IdleTap, OnLog, ReplayWorld, break_at, check_given
 from zactor.debug.outcome import AN_INPUT, Difference, Differs, Failures, ReplayOutcome, Stopped
+from zactor.debug.package_readings import PackageReadings, run_as_turn
 from zactor.debug.shown import kind_of, place_of_function, same_value, text_of
 from zactor.debug.watch import UNCHANGED, ChangeWatch, InputSort, WatchedInput
 from zactor.debug.wording import is_reworded
@@ -99,6 +100,7 @@ class EntityReplay(EntityTap, IdleTap):
         self._input = EntityInput(0, 0, None)
         self._mail = NOTHING  # of that input
         self._readings: deque[Any] = deque()
+        self._packages = PackageReadings()
         self._is_shown = True  # False during a start that only the replay needs
         self._inputs = 0
         self._compared = 0
@@ -157,7 +159,7 @@ class EntityReplay(EntityTap, IdleTap):
             self._begin(stay.start)  # again, since only now is there an entity to get the rng
             self._is_shown = stay.is_new
             self._watch_start(stay)
-            error = self._entity.open()
+            error = run_as_turn(self._entity.cell, self._entity.open)
             self._is_shown = True
             if error is not None and not stay.is_new:
                 raise Differs("the start of the entity", "the entity starts", str(error))
@@ -165,7 +167,7 @@ class EntityReplay(EntityTap, IdleTap):
         for each in stay.inputs:
             self._begin(each)
             was_stored = self._entity.is_stored
-            self._feed(each)
+            run_as_turn(self._entity.cell, self._feed, each)
             self._end_input(was_stored=was_stored)
             self._entity.shard.commits.held.clear()
 
@@ -221,7 +223,7 @@ class EntityReplay(EntityTap, IdleTap):
     def _begin(self, each: EntityInput) -> None:
         kernel = self._kernel
         self._input = each
-        self._readings = deque(each.readings)
+        self._readings = self._packages.begin_turn(each.readings, each.now_ns)
         kernel.hlc = each.stamp
         kernel.now_ns = each.now_ns
         self._mail = NOTHING
@@ -382,6 +384,8 @@ class EntityReplay(EntityTap, IdleTap):
 
     def reading(self, _cell: Cell, value: Any) -> Any:
         """Return the recorded reading of a clock."""
+        if value.__class__ is dict:
+            return self._packages.take(value, is_exact=self._watch is not None and self._input.outputs is not None)
         if not self._readings:
             if self._input.outputs is None:  # the recording ends here, or only the replay starts an object here
                 return value

@@ -123,7 +123,8 @@ class EntityWhatIf(EntityReplay):
 
     def reading(self, cell: Cell, value: Any) -> Any:
         """Return the recorded reading of a clock, if there is one."""
-        return value if self.changed and not self._readings else super().reading(cell, value)
+        is_missing = value.__class__ is not dict and not self._readings  # a dict is the reading of a package
+        return value if self.changed and is_missing else super().reading(cell, value)
 
     # --- outputs are listed, and a difference ends nothing
     def finishing(self, entity: Entity, effects: list[tuple[Any, tuple[Any, ...]]]) -> None:

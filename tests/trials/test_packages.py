@@ -1,0 +1,150 @@
+"""Installed packages get virtual clocks and random numbers in a simulation, and the same ones in its replay."""
+
+import random
+import re
+import sys
+import time
+
+import pytest
+
+from zactor.cli.main import run
+from zactor.sim.escapes import guarded
+from zactor.sim.heap import WALL_NS
+from zactor.sim.package_world import PackageWorld
+
+PACKAGE = """\
+import datetime, random, secrets, time, uuid
+from time import clock_gettime, monotonic
+
+def spin():
+    end = clock_gettime(time.CLOCK_MONOTONIC) + 0.006
+    while clock_gettime(time.CLOCK_MONOTONIC) < end:
+        pass
+
+def stamp():
+    cards = list(range(9))
+    random.shuffle(cards)
+    clocks = monotonic(), clock_gettime(time.CLOCK_REALTIME), time.thread_time_ns(), datetime.datetime.now()
+    return repr((clocks, cards, random.gauss(), random.Random().random(), uuid.uuid4(), secrets.token_hex()))
+"""
+
+APP = """\
+import stamps
+from zactor import *
+
+class Clerk(Actor{options}):
+    first: str = ""
+    last: str = ""
+
+    def on_start(self) -> None:
+        self.first = stamps.stamp()
+
+    @method
+    {handler}
+        self.last = stamps.stamp()
+        return self.first + self.last
+
+class User(Workload):
+    clerk: {link}[Clerk]
+
+    async def run(self) -> None:
+        for _ in range(3):
+            stamp = stamps.stamp() + await self.ask({target}, Clerk.stamp())
+        self.bad_answer(stamp)
+"""
+
+PLAIN = "def stamp(self) -> str:"
+REPLAY = ("-r", ".zactor/app/sim/seed-1")
+
+
+@pytest.fixture
+def write(tmp_path, monkeypatch):
+    (tmp_path / "site-packages").mkdir()
+    (tmp_path / "site-packages/stamps.py").write_text(PACKAGE)
+    (tmp_path / "app.yaml").write_text(
+        "name: app\nnodes: {clerk: {kind: ./stamping.py:Clerk}}\nsim: {workload: ./stamping.py:User}\n"
+        "nemesis: [{at: 9s, do: kill, node: clerk}]\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path / "site-packages")
+    monkeypatch.chdir(tmp_path)
+
+    def write(handler=PLAIN, options="", target="self.clerk"):
+        link = "Keyed" if "keyed" in options else "Ref"
+        (tmp_path / "stamping.py").write_text(APP.format(handler=handler, options=options, target=target, link=link))
+
+    yield write
+    for name in ("stamps", "stamping"):
+        sys.modules.pop(name, None)
+
+
+@pytest.mark.parametrize(
+    ("actor", "parts"),
+    [
+        ("clerk", {}),
+        ("@client-0", {}),
+        ("clerk", {"handler": f"async {PLAIN}\n        await self.in_thread(stamps.stamp)"}),
+        pytest.param("clerk", {"options": ", durable=True"}, marks=pytest.mark.platform),
+        pytest.param(
+            "clerk:a",
+            {"options": ", durable=True, keyed=True", "target": "self.clerk['a']"},
+            marks=pytest.mark.platform,
+        ),
+    ],
+)
+def test_a_seed_repeats_and_its_replay_gives_packages_what_they_had(write, capsys, actor, parts):
+    write(**parts)
+    assert run(["sim", "app.yaml", "--seed", "1"]) == 3
+    said = capsys.readouterr()
+    assert "UUID" in said.out
+    assert "does not repeat" not in said.err
+
+    assert run(["replay", actor, *REPLAY]) == 0
+    assert run(["replay", actor, *REPLAY, "--changes"]) == 0
+
+
+@pytest.mark.parametrize(("change", "code"), [("'other'", 4), ("(before(), before())[0]", 0)])
+def test_a_replay_shows_no_change_that_the_run_never_had(write, capsys, change, code):
+    write()
+    run(["sim", "app.yaml", "--seed", "1"])
+    patch = f"lambda: {change} if __import__('sys')._getframe(1).f_code.co_name == 'stamp' else before()"
+    package = sys.modules["stamps"]
+    package.stamp = eval(patch, {"before": package.stamp})
+
+    assert run(["replay", "clerk", *REPLAY, "--changes"]) == 4
+    assert "last: '' ->" not in capsys.readouterr().out
+    assert run(["replay", "clerk", *REPLAY]) == code
+
+
+@pytest.mark.parametrize("jobs", ["1", pytest.param("2", marks=pytest.mark.costly)])
+def test_a_spinning_handler_gets_one_warning_with_its_line(write, capfd, jobs):
+    write(handler=f"{PLAIN}\n        stamps.spin()")
+
+    run(["sim", "app.yaml", "--seeds", "1..2", "-j", jobs, "--record", "off"])
+
+    said = capfd.readouterr()
+    assert len(re.findall(r"stamping.py:13: .* spin on the clock.*stamps.py:6", said.err)) == 1
+    assert said.out.count("UUID") >= 2
+
+
+def test_the_rarer_clocks_are_virtual_and_no_escape():
+    with guarded(now_ns=lambda: 5 * 10**9) as escapes:
+        steady = [time.process_time(), time.thread_time(), time.clock_gettime(time.CLOCK_MONOTONIC)]
+        wall_s = time.clock_gettime(time.CLOCK_REALTIME)
+        dates = time.gmtime(), time.localtime(None), time.ctime(), time.asctime(), time.strftime("%c")
+        given = time.gmtime(0).tm_year, random.Random(1).random()
+
+    local = time.localtime(wall_s)
+    assert 5 < steady[0] < steady[1] < steady[2] < 5.001
+    assert round(wall_s) == WALL_NS // 10**9 + 5
+    assert dates == (time.gmtime(wall_s), local, time.ctime(wall_s), time.ctime(wall_s), time.strftime("%c", local))
+    assert (given, escapes) == ((1970, random.Random(1).random()), [])
+
+
+def test_stored_seeds_keep_their_times_and_numbers():
+    world = PackageWorld(lambda: 0, 7, pytest.fail)
+
+    def drawn(rng):
+        return rng.gauss(), rng.randrange(10**30), rng.gauss(), rng.randbytes(9), rng.random()
+
+    assert [world.monotonic_ns(step) for step in (1000, 1, 1, 1000)] == [1000, 1001, 1002, 2000]
+    assert drawn(world.rng) == drawn(random.Random("7/libraries"))
