@@ -30,7 +30,8 @@ def test_a_type_checker_accepts_every_example(
 ) -> None:
     """All but the cells of notebooks, which await outside of functions."""
     monkeypatch.chdir(ROOT)
-    for page in (ROOT / "README.md", *(each for each in PAGES if each.stem != "plugins")):  # it needs `zactor new`
+    unchecked = ("plugins", "simulating-libraries")  # they need `zactor new`, and a library without types
+    for page in (ROOT / "README.md", *(each for each in PAGES if each.stem not in unchecked)):
         for number, example in enumerate(examples(page)):
             if example.language == "python" and (example.name or example.is_test):
                 name = example.name or f"test_{page.stem}_{number}.py"

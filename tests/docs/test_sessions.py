@@ -15,6 +15,7 @@ import pytest
 from tests.cli.transcript import TIMEOUT_S, Place, forking, masked
 from tests.docs.pages import LADDER, PAGES, ROOT, Example, examples, page_of
 from tests.docs.reader import edit
+from tests.support.groups import installed_group
 
 pytestmark = pytest.mark.live
 
@@ -23,6 +24,7 @@ SESSIONS = [page for page in (README, *PAGES) if any(each.language == "console" 
 SESSIONS.remove(page_of("tutorial"))  # it begins without a checkout: see test_tutorial.py
 SESSIONS.remove(page_of("protocol-tutorial"))  # see test_protocol_tutorial.py
 SESSIONS.remove(page_of("plugins"))  # see test_plugins.py
+SESSIONS.remove(page_of("simulating-libraries"))  # it has a test of its own
 SESSIONS = [page for page in SESSIONS if page not in LADDER]  # see test_ladder.py
 
 ELSEWHERE = "/home/you/zactor"
@@ -79,6 +81,23 @@ def test_the_readme_of_a_system_does_what_it_says(system: str, checkout: Place) 
 
     assert any(each.language == "console" for each in blocks)
     follow(blocks, checkout)
+
+
+@pytest.mark.extra
+def test_the_guide_on_libraries_finds_the_faulty_line_of_pysyncobj(checkout: Place) -> None:
+    """The simulator would report a socket of the library as an escape, and not the violation of the page."""
+    page = page_of("simulating-libraries")
+    packages = shutil.copytree(installed_group("pysyncobj"), checkout.base / "site-packages")
+    checkout.environment["PYTHONPATH"] = str(packages)
+
+    follow(examples(page), checkout)
+
+    source = packages / "pysyncobj/syncobj.py"
+    lines = source.read_text().splitlines()
+    assert f"line 1032 of `syncobj.py`:\n\n```text\n{lines[1031].strip()}\n" in page.read_text()
+    lines[1031] = lines[1031].replace("if ", "if 'prevLogIdx' in message and ")
+    source.write_text("\n".join(lines))
+    assert "no longer happens" in checkout.shell("bin/zactor sim .zactor/syncing/sim/seed-7.json --record off").err
 
 
 def follow(blocks: Iterable[Example], checkout: Place) -> None:

@@ -232,7 +232,7 @@ def test_a_hard_part_does_not_hide_an_easy_violation() -> None:
 
 def test_an_operation_that_the_model_does_not_know_is_named() -> None:
     with pytest.raises(
-        UserError, match=r"Register supports only the operations read, write, but operation 1 is 'pop x -> 3'"
+        UserError, match=r"1 of client a is 'pop x -> 3', but the model Register supports only .* read, write"
     ):
         word("a: [x write 1] [x pop = 3]")
 

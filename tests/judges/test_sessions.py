@@ -118,7 +118,7 @@ def test_reads_that_two_writes_explain_leave_it_open() -> None:
 
 def test_other_operations_than_reads_and_writes_are_refused() -> None:
     with pytest.raises(
-        UserError, match="supports only the operations delete, get, put, read, write, but operation 0 is 'cas"
+        UserError, match=r"0 of client a is 'cas.* supports only the operations delete, get, put, read, write"
     ):
         judge_sessions(drawn("a: [x cas 1 2 = yes]"), GUARANTEES)
 
