@@ -31,7 +31,8 @@ class PackageReadings:
             if each.__class__ is dict:
                 for source, value in each.items():
                     self._values[source].append(value)
-                self._latest_ns = each.get("clock", self._latest_ns)
+                if "clock" in each:
+                    self._latest_ns = each["clock"]
             else:
                 own.append(each)
         return own

@@ -353,7 +353,11 @@ class _Replacement(NamedTuple):
 
 def _replacements() -> Iterator[_Replacement]:
     clocks = tuple(name.removeprefix("time.") for name in _RARE_CLOCKS)
-    allowed = [(time, clocks, CLOCK), (random, ("_urandom",), CHANCE), (random.Random, ("seed",), CHANCE)]
+    allowed: list[tuple[Any, tuple[str, ...], str]] = [
+        (time, clocks, CLOCK),
+        (random, ("_urandom",), CHANCE),
+        (random.Random, ("seed",), CHANCE),
+    ]
     for owner, names, instead in (*FORBIDDEN, *allowed):
         for name in names:
             if (original := getattr(owner, name, None)) is not None:
