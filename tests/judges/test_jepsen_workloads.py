@@ -47,6 +47,7 @@ def judge(tmp_path, monkeypatch, capsys):
         ("write [1 2]", "read > [1 2]", "read > [1 3]", ""),
         ("write [0 1]; write [1 2]", "read [0 nil] > [0 1]", "read [0 nil] > [0 2]", ""),
         ("write [0 1]; write [1 2]", "cas [0 [1 2]]", "cas [1 [1 2]]", ""),
+        ('write "" :key 1', 'read nil :key 1 > ""', "read nil :key 1 > nil", ""),
         ("add 2; add -3", "read > -1", "read > 2", ""),
         ("add [0 2]; add [1 3]", "read [0 nil] > [0 2]", "read [0 nil] > [0 5]", ""),
         ("add 1; add 2; read > #{1 2}", "read > #{2 1}", "read > #{1}", "--level converges"),
