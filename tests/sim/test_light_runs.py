@@ -17,7 +17,7 @@ from zactor.sim.heap import START_NS
 from zactor.sim.light.world import LightNetwork
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.seed import search
-from zactor.sim.search.tactics import draw_tactics
+from zactor.sim.search.tactics import WATCHING, draw_tactics
 from zactor.sim.shrink import shrink
 from zactor.topology.read import load
 
@@ -412,3 +412,16 @@ def test_the_summary_counts_the_schedules_and_says_why_there_are_no_light_runs(w
 
     [line] = [each for each in capsys.readouterr().out.splitlines() if each.startswith("schedules tried: ")]
     assert line.endswith("; light runs would try more, but the trial has `paths`")
+
+
+def test_a_broadcast_may_reach_only_a_bare_majority(tmp_path, monkeypatch):
+    def draw(rng, **facts):
+        assert facts["has_broadcasts"]
+        return WATCHING._replace(reaches=("majority",), lose_chance=100, events=100)
+
+    monkeypatch.setattr("zactor.sim.search.light_runs.draw_tactics", draw)
+
+    _, (short, _) = light_runs(load(Case("paxos", "none").write(tmp_path)), 2)
+
+    assert {(fault.do, fault.others[0].partition("/")[0]) for fault in short.plan.faults} == {("cut", "legislator")}
+    assert set(Counter(fault.at_ns for fault in short.plan.faults).values()) == {1}

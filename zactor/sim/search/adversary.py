@@ -43,6 +43,9 @@ CRASH_FACTORS = (0, 0, 1, 3)
 RARE_NS = 2 * SECOND_NS
 """A cue that has not been seen for so long has the full chance of a split, or of a fault of a node."""
 
+QUORUM_REPLICAS = 3
+"""With fewer replicas, a majority is all of them."""
+
 MOVE_NS = 10
 """A move takes effect within so much time of its cause."""
 
@@ -59,6 +62,8 @@ class Opponents(NamedTuple):
     node_kinds: list[str]  # the allowed faults of nodes
     starts_at_once: bool
     ppm: int
+    replicas: dict[str, list[str]]  # by process: the processes of its node
+    broadcasts: set[str]  # the messages that a process has sent to several replicas at once; each run adds to them
 
 
 def opponents_in(topology: Topology, trial: Trial) -> Opponents:
@@ -67,7 +72,9 @@ def opponents_in(topology: Topology, trial: Trial) -> Opponents:
     names = {process.name: process.instances[0].name for process in topology.processes if process.instances}
     victims = [process for process, name in names.items() if name in targets.nodes]
     kinds = [kind for kind in targets.kinds if kind in FAULT_KINDS and FAULTS[kind].aim == "node"]
-    return Opponents(targets, names, victims, kinds, may_start_at_once(topology), trial.ppm)
+    nodes = {process: name.partition("/")[0] for process, name in names.items()}
+    replicas = {process: [each for each in nodes if nodes[each] == node] for process, node in nodes.items()}
+    return Opponents(targets, names, victims, kinds, may_start_at_once(topology), trial.ppm, replicas, set())
 
 
 class _Habit(msgspec.Struct):
@@ -107,6 +114,8 @@ class LightAdversary:
         self._splits_from_ns = 0  # before this time, that split stays
         self._node_faults: list[Fault] = []
         self._orders: set[tuple[LightCue, LightCue]] = set()
+        self._broadcast: tuple[str, str, int] = ("", "", 0)  # the sender, the message and the time of the last one
+        self._missed: list[str] = []  # the replicas that it does not reach on time
         self._answers = 0
         self._closing_events = tactics.closing_events
         self.began_ns = 0
@@ -228,6 +237,8 @@ class LightAdversary:
                 self._move_split(sender, path)
             if self._bits(30) * RARE_NS < habit.other * unseen_ns:
                 self._strike(sender, path)
+        if self._tactics.reaches and path is not None:
+            self._narrow(cue, path)
         if path is not None and (habit.hold or habit.crash or self._waiting):
             self._on_message(habit, path)
 
@@ -272,6 +283,22 @@ class LightAdversary:
         )
 
     # --- the fate of a message
+    def _narrow(self, cue: LightCue, path: LightPath) -> None:
+        """Draw whom a broadcast reaches, at its first message, and give each of its other messages a fate."""
+        _, name, is_answer, _ = cue
+        replicas = self._opponents.replicas.get(path.target, [])
+        broadcast = (path.source, name, self._sim.now_ns)
+        if broadcast != self._broadcast:
+            self._broadcast = broadcast
+            count = len(replicas)
+            counts = {"all": 0, "majority": (count - 1) // 2, "minority": count // 2 + 1, "none": count}
+            others = [each for each in replicas if each != path.source]
+            self._missed = self._rng.some(others, counts[self._rng.pick(self._tactics.reaches)])
+        elif len(replicas) >= QUORUM_REPLICAS and not is_answer:
+            self._opponents.broadcasts.add(name)
+        if name in self._opponents.broadcasts and path.target in self._missed:
+            self._draw_fate(path)
+
     def _draw_fate(self, path: LightPath) -> None:
         """Delay a message with all that follows on its path, or lose it with its connection."""
         rng = self._rng

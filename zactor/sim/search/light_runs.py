@@ -79,7 +79,9 @@ class LightRuns:
         stops_clients = not is_first and self.stops_clients and rng.percent(20)
         lot = 100 if is_first else rng.below(100)
         calm_ns = swarm.FIRST_NS if starts_calmly else 0
-        tactics = WATCHING if is_first else draw_tactics(rng, has_changes=self._has_changes)
+        tactics = WATCHING
+        if not is_first:
+            tactics = draw_tactics(rng, has_changes=self._has_changes, has_broadcasts=bool(self._opponents.broadcasts))
         heals = lot < self._healing_chance(tactics)
         stops_clients = stops_clients and heals
         tactics = self._fitted(tactics, rng, calm_ns, heals=heals)

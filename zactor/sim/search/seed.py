@@ -48,7 +48,7 @@ VAIN_CHECKS_MAX = 4
 """So often a seed pays for ordinary runs that end in no report: for each rule, and for light runs as a whole."""
 
 OUTAGE_EVERY = 3
-"""One of so many seeds has an outage, and so does each seed with that depth."""
+"""One of so many seeds has an outage."""
 
 _IF_STRICT = ". If your checks must hold in any run, write `strict: true` under `sim`"
 NEEDS_SHORT_FAULTS = "in a run with a fault that lasted for most of `for`" + _IF_STRICT
@@ -105,7 +105,6 @@ def search(
         return SeedOutcome(plan, result)
     runs = _ShortRuns(topology, plan, result)
     budget = result.events * BUDGET_PERCENT // 100
-    has_outage = plan.seed % OUTAGE_EVERY == 0 or max(depth, light_depth or 0) >= OUTAGE_EVERY
     warning = ""
     failed = None
     try:
@@ -115,7 +114,7 @@ def search(
                 failed = runs.try_light()
         while failed is None and runs.lack and runs.has_more(budget * depth):
             failed = runs.try_storm()
-        if failed is None and has_outage:
+        if failed is None and plan.seed % OUTAGE_EVERY == 0:
             failed = runs.try_outage()
     except UserError as problem:  # a judge or an invariant has raised; the long run did not mind
         warning = f"seed {plan.seed} skips its remaining short runs after an error in short run {runs.count}: {problem}"

@@ -14,6 +14,9 @@ Shape = Literal["alone", "halves", "part", "star", "mesh", "mute", "deaf"]
 """The shapes of a split around one node: the node is alone; it has half of the nodes on its side; it has any nodes
 there; it reaches some nodes, which reach nobody else; any pairs are apart; it sends nothing; it gets nothing."""
 
+Reach = Literal["all", "majority", "minority", "none"]
+"""The replicas of a node that get a broadcast on time."""
+
 
 class Tactics(NamedTuple):
     """The rules of one light run. A chance is in percent, and applies in full only to a message of a rare kind."""
@@ -35,6 +38,7 @@ class Tactics(NamedTuple):
     lose_chance: int = 0  # that such a message is lost at once
     wait_chance: int = 0  # that a held message waits for the next rare message of its receiver
     cut_chance: int = 0  # that a hold or a split ends with the loss of what it has held
+    reaches: tuple[Reach, ...] = ()  # each broadcast draws one; its messages to the other replicas get a fate
     # Splits.
     split_chance: int = 0  # that a new split around the sender or the receiver replaces the last one
     cue_chance: int = 66  # that a cue prompts splits at all
@@ -54,20 +58,23 @@ class Tactics(NamedTuple):
     closing_events: int = 0  # among so many last events, a rare message ends the faults
 
 
-WATCHING = Tactics(SECOND_NS, span_ns=3 * SECOND_NS, events=400, latency_ns=10 * MILLISECOND_NS, early_clients=4)
-"""The tactics of a run without any move, which shows how soon a protocol answers."""
+WATCHING = Tactics(
+    SECOND_NS, span_ns=3 * SECOND_NS, events=400, latency_ns=10 * MILLISECOND_NS, early_clients=4, reaches=("all",)
+)
+"""The tactics of a run without any move, which shows how soon a protocol answers, and what it broadcasts."""
 
 LISTENING = WATCHING._replace(span_ns=6 * SECOND_NS, events=50)
 """The tactics of a run without clients, which shows whether the nodes talk by themselves. Each node adds `events`."""
 
 
-def draw_tactics(rng: IntegerRng, *, has_changes: bool) -> Tactics:
+def draw_tactics(rng: IntegerRng, *, has_changes: bool, has_broadcasts: bool = False) -> Tactics:
     """Draw the tactics of a light run.
 
     A protocol `has_changes` if its nodes talk without any client, as for elections and heartbeats. Its bugs need splits
     that outlast its timeouts. In other protocols, each round has all messages, and a few rounds are mostly enough.
     """
-    tactics = rng.pick(_SORTS_WITH_CHANGES if has_changes else _SORTS_WITH_ROUNDS)(rng)
+    sort = rng.pick(_SORTS_WITH_CHANGES if has_changes else _SORTS_WITH_ROUNDS)
+    tactics = _fates(rng) if sort is _narrowing and not has_broadcasts else sort(rng)
     if rng.percent(4):  # some work begins only after seconds, such as a snapshot or the move of a shard
         return tactics._replace(events=4 * tactics.events, span_ns=LONG_SPAN_NS)
     return tactics
@@ -88,6 +95,19 @@ def _fates(rng: IntegerRng) -> Tactics:
         wait_chance=rng.pick((0, 50, 100, 100)),
         crash_chance=rng.pick((0, 15, 40)),
         node_faults_max=rng.pick((2, 4)),
+    )
+
+
+def _narrowing(rng: IntegerRng) -> Tactics:
+    """Let each broadcast reach a bare majority, or too few. Two rounds then overlap in a single replica."""
+    return _fates(rng)._replace(
+        scale_ns=_draw_ms(rng, 120, 400),
+        events=rng.pick((200, 300)),
+        hold_chance=0,
+        reaches=("majority", "majority", "majority", *rng.pick(_SHORT_REACHES)),
+        lose_chance=rng.pick((50, 100)),
+        crash_chance=rng.pick((0, 10, 25)),
+        node_faults_max=6,
     )
 
 
@@ -209,8 +229,17 @@ _FLAPPING_SHAPES: tuple[tuple[Shape, ...], ...] = (
     ("alone", "halves", "mute"),
     ("part", "star", "mesh", "mute", "deaf"),
 )
+_SHORT_REACHES: tuple[tuple[Reach, ...], ...] = (("minority",), ("none",), ("all", "minority", "none"))
 _DIVIDING_SHAPES: tuple[tuple[Shape, ...], ...] = (("alone",), ("alone",), ("alone", "halves"), ("mesh",))
 
 # Each sort stands as often as it is drawn. A run with splits costs five times as much as one with fates.
 _SORTS_WITH_CHANGES = (*[_fates] * 6, *[_shuffling] * 2, *[_flapping] * 5, *[_crashing] * 3, _dividing, _striking)
-_SORTS_WITH_ROUNDS = (*[_fates] * 50, *[_shuffling] * 4, _flapping, *[_crashing] * 2, _dividing, *[_striking] * 2)
+_SORTS_WITH_ROUNDS = (
+    *[_fates] * 25,
+    *[_narrowing] * 25,
+    *[_shuffling] * 4,
+    _flapping,
+    *[_crashing] * 2,
+    _dividing,
+    *[_striking] * 2,
+)
