@@ -24,7 +24,8 @@ class DownLimits:
     def allow(self, processes: Collection[str]) -> bool:
         """Return whether these processes may go down together. Raises `UserError` for a wrong `recovering`."""
         for node, limit in self._limits.items():
-            down, hit = set(), set()
+            down: set[str] = set()
+            hit: set[str] = set()
             for process, member in self._launcher.members.items():
                 names = [each.name for each in member.process.instances if each.node == node]
                 down.update([name for name in names if self._is_down(member, name, limit)])
