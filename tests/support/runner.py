@@ -84,7 +84,7 @@ def read_choice(words: list[str]) -> Choice:
         if before == "--part" or word.startswith("--part="):
             part = word.removeprefix("--part=")
         is_option = word.startswith(("-k", "-m")) or word in ("--lf", "--ff")
-        is_path = word.partition("::")[0].endswith(".py") or Path(word).is_dir()
+        is_path = word.partition("::")[0].endswith(".py") or os.path.isdir(word)
         names_tests |= is_option or is_path
     set_flag = next((word for word in words if word in (f"--{QUICK}", f"--{COSTLY}", "--all")), "")
     return Choice(names_tests, part, set_flag, only_lists=not {"--collect-only", "--co"}.isdisjoint(words))
