@@ -19,7 +19,7 @@ from zactor.debug.runlog import RunLog
 from zactor.errors import Failure, UserError
 from zactor.home.folders import Home
 from zactor.kernel.formats.wire import InspectWork
-from zactor.kernel.formats.work import ActorWork
+from zactor.kernel.formats.work import THREADS_LEFT, ActorWork
 from zactor.launchers.processes import file_stem
 from zactor.system.processes import is_stopped
 from zactor.version import VERSION
@@ -77,7 +77,8 @@ async def _add_work(client: TopologyClient, process: str, facts: TopologyFacts) 
 def _state_of(row: NodeRow) -> NodeNow:
     if row["state"] == "hung" and not row["host"] and row["pid"] and is_stopped(row["pid"]):
         return NodeNow("paused", f"to let it go on: kill -CONT {row['pid']}")
-    warnings = [*row.get("troubles", ()), *(f"{name}: {text}" for name, text in row.get("warnings", {}).items())]
+    named = {name: f"{name}: {text}" for name, text in row.get("warnings", {}).items()}
+    warnings = [*row.get("troubles", ()), *named.values()]
     if count := row.get("set_aside"):
         warnings.append(f"{count} parked, which `zactor lost` lists")
-    return NodeNow(row["state"], row["last_error"] or "", warnings)
+    return NodeNow(row["state"], row["last_error"] or "", warnings, named.get(THREADS_LEFT, ""))

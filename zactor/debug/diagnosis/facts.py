@@ -44,6 +44,7 @@ class NodeNow(msgspec.Struct):
     state: str
     because: str = ""
     warnings: list[str] = []
+    left_threads_warning: str = ""  # the one of `warnings` that is about threads that outlive their requests
 
 
 class TopologyFacts(msgspec.Struct):

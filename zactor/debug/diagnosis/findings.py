@@ -130,7 +130,7 @@ def _states(facts: TopologyFacts) -> Iterator[TroubleFinding]:
                 yield _silence(facts, node)
         elif now.warnings:
             has_finding = any(each.is_left and is_overdue(each) for each in facts.work.get(node, ActorWork()).handlers)
-            if warnings := [each for each in now.warnings if not (has_finding and each.startswith("threads_left:"))]:
+            if warnings := [each for each in now.warnings if not (has_finding and each == now.left_threads_warning)]:
                 yield TroubleFinding("warning", [node], f"{node} warns: {warnings[0]}", warnings[1:NAMES_MAX])
         elif now.state != "ready" and not any(map(is_overdue, facts.work.get(node, ActorWork()).handlers)):
             is_of_another = now.state == "restarting" and _OF_ANOTHER.match(now.because)

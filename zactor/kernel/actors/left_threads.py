@@ -17,6 +17,7 @@ import msgspec
 
 from zactor.actor import Handler
 from zactor.kernel.cell import Cell, Mail, Task, Wait, mails_of
+from zactor.kernel.formats.work import THREADS_LEFT
 from zactor.message import BUILT_IN, Message, decoder, format_id
 from zactor.values.phrases import counted
 from zactor.world import InThread, Iterate
@@ -137,13 +138,13 @@ class LeftThreads:
         functions = ", ".join(sorted(set(own)))
         what = counted(len(own), "thread outlives its request", "threads outlive their requests")
         places = "no further request can begin" if self.stuck(cell) else "fewer requests can run at once"
-        return {"threads_left": f"{what} in {functions}, and {places}; give that call a timeout of its own"}
+        return {THREADS_LEFT: f"{what} in {functions}, and {places}; give that call a timeout of its own"}
 
     def end_if_stuck(self, name: str) -> None:
         """End this process if a worker is still stuck. Nothing else ends a thread."""
         cell = self._kernel.cells.get(name)
         if cell is not None and self.stuck(cell):
-            self._kernel.life.end(cell, f"{name} is stuck: {self.warnings(cell)['threads_left']}")
+            self._kernel.life.end(cell, f"{name} is stuck: {self.warnings(cell)[THREADS_LEFT]}")
 
     # --- balancers
     def add_balancer(self, worker: Cell, balancer: str) -> None:

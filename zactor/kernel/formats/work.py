@@ -9,6 +9,9 @@ A_RESULT = "a result"
 A_HOOK = "a hook"
 NO_HANDLER = "no handler"
 
+THREADS_LEFT = "threads_left"
+"""The name of the warning about threads that outlive their requests."""
+
 
 class OpenHandlers(msgspec.Struct):
     """Alike handlers that wait, described by the oldest one. A stack has its innermost call first."""

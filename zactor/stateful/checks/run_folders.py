@@ -70,11 +70,7 @@ def check_stored_runs(
 
 def _but_for_arguments(verdict: RunsVerdict) -> str:
     """Return the exception for runs that differ only in arguments, which no replay but the check compares."""
-    return (
-        " (a run continues if only the arguments of its calls have changed)"
-        if "new_arguments(" in verdict.objection
-        else ""
-    )
+    return " (a run continues if only the arguments of its calls have changed)" if verdict.has_other_arguments else ""
 
 
 def verdict_of_folders(home: Home, topology: Topology, instance: Instance) -> RunsVerdict:

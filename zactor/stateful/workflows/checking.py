@@ -34,6 +34,10 @@ LATER_NS = (400 * 86_400 + 3_723) * 10**9 + 456_789_000
 """The second replay of a run sees `time.time` so much later that each part of a date differs."""
 
 
+class _OtherArguments(RunDiffers):
+    """A difference that only this check notices, and that parks no run."""
+
+
 class RunCheck:
     """Replays the waiting runs of a node against the class of `entity`, an object with the node's settings and links.
 
@@ -134,6 +138,11 @@ class RunCheck:
         gets = "such runs do not record the fields of their classes, so this check cannot detect a changed class"
         return f"an older zactor has stored {runs} of {self._node}: {gets}"
 
+    @property
+    def has_other_arguments(self) -> bool:
+        """Whether the code gives a call of some run other arguments."""
+        return any(isinstance(differs, _OtherArguments) for _, differs in self._examples.values())
+
     def objection(self) -> str:
         """Return why the code must not run, or ""."""
         lines = []
@@ -213,7 +222,7 @@ def _difference(changed: ChangedArguments, position: int) -> RunDiffers:
     else:
         what = "other fields"
         advice = f"to accept the message that these runs have already sent, write new_arguments({new.name}(...))"
-    differs = RunDiffers(f"did `{old}`", old.place, f"gives it {what}", new.place)
+    differs = _OtherArguments(f"did `{old}`", old.place, f"gives it {what}", new.place)
     differs.advice = f"{advice}; if a setting has changed, keep its old value for these runs"
     if changed.is_unmarked:
         way_on = f"call `zactor state upgrade` under the former Python, and then come back to {THIS_VERSION}"
