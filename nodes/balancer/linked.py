@@ -30,6 +30,7 @@ from zactor.kernel.queries.capacity import Capacity, EndIfStuck, GetCapacity
 from zactor.message import BUILT_IN, UNDECODABLE, Message, Opaque, Ref, decoder
 from zactor.supervision import is_given_up
 from zactor.units import format_duration
+from zactor.values.routing_keys import bare_key
 from zactor.values.unordered import ANY, UnorderedPath, sorted_within
 
 from .core import Balancer, Places
@@ -361,7 +362,8 @@ class LinkedWorkers:
             return hash_of(name.encode())
         has_class = is_from_actor or (self.all and "." in name)
         paths = self._unordered.get(name) if has_class else [(ANY,)]
-        return hash_of(sorted_within(bytes(fields[0]), paths) if paths else bytes(fields[0]))
+        key = bare_key(bytes(fields[0])) if is_from_actor else bytes(fields[0])
+        return hash_of(sorted_within(key, paths) if paths else key)
 
     def ask(self, request: Request, worker: PoolWorker) -> None:
         """Forward a request to a linked worker. `_on_outcome` gets the answer or the error."""

@@ -19,6 +19,7 @@ from zactor.plugins.registry import place_of
 from zactor.values.hints import signature_of
 
 from ..workers import PoolWorker, Request, Workers
+from .performance import Performance
 from .policy import Policy
 
 if TYPE_CHECKING:
@@ -116,6 +117,8 @@ class CheckedPolicy(Policy):
         self._policy = policy
         self._report = report
         self._chooses_by_load = _inherits_choice_by_load(type(policy))
+        has_own_weights = isinstance(policy, Performance) and type(policy).weight is not Performance.weight
+        self._has_own_choice = has_own_weights or not self._chooses_by_load
         self._is_weighted = self._chooses_by_load and policy._is_weighted
         self._copy_attributes()
         for method in ("on_sent", "on_reply"):  # these run for each request, so only an override gets the check

@@ -54,6 +54,7 @@ class Policy:
     # Only for the policies of this folder.
     _chooses_by_load = False  # a worker that fails fast would attract requests, so such a worker rests (`../pool.py`)
     _is_weighted = False  # the policy follows the setting `weights`
+    _has_own_choice = False  # a user has written `pick` or `weight`, so no estimate overrules a pick
     _is_custom = False  # a user has written the policy
     _declined_reason = ""  # for errors and the log: why a custom policy may have kept a request from idle workers
 
