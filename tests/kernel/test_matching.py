@@ -9,7 +9,7 @@ import zlib
 from collections import deque
 from datetime import date, datetime
 from decimal import Decimal
-from typing import Any, Literal, NamedTuple, NewType
+from typing import Annotated, Any, Literal, NamedTuple, NewType
 
 import msgspec
 import pydantic
@@ -246,3 +246,60 @@ def test_a_damaged_type_table_is_refused_or_planned(seed: int) -> None:
         except LayoutMismatch:
             refused += 1
     assert 0 < refused < 50
+
+
+@pytest.mark.parametrize("holder", [list, deque])
+def test_a_flag_may_be_renamed_while_a_combination_grows(holder):
+    before = members({"R": 1, "W": 2, "ALL": 3}, enum.Flag)
+    after = members({"READ": 1, "W": 2, "X": 4, "ALL": 7}, enum.Flag)
+    assert sent(holder([before.R]), holder[before], holder[after]) == holder([after.READ])
+
+
+@pytest.mark.parametrize("name", [None, "OTHER"])
+def test_a_member_from_missing_keeps_its_value(name):
+    class Open(int, enum.Enum):
+        @classmethod
+        def _missing_(cls, value):
+            member = int.__new__(cls, value)
+            vars(member).update({"_value_": value} | ({"_name_": name} if name else {}))
+            return member
+
+    before, after = members("OTHER", Open), members("OTHER NEW", Open)
+    assert sent(deque([before(7)]), deque[before], deque[after]) == deque([7])
+
+
+def test_an_optional_enum_may_become_a_number():
+    rate = members({"FULL": "0.19"})
+    assert sent(rate.FULL, rate | None, Decimal | None) == Decimal("0.19")
+
+
+def test_a_class_of_a_union_may_take_over_the_fields_of_another():
+    bank = model("Bank", iban=str)
+    before = model(way=model("Card", number=int) | bank)
+    after = model(way=model("Card", number=(int, 0), iban=(str, "")))
+    assert sent(before(way=bank(iban="DE")), before, after).way.iban == "DE"
+
+
+def test_a_typed_dict_may_be_split_into_a_union():
+    before = model(way=TypedDict("Card", {"number": int, "iban": str}, total=False))
+    after = model(way=TypedDict("Card", {"number": int}) | TypedDict("Bank", {"iban": str}))
+    for way in ({"iban": "DE"}, {"number": 1}):
+        assert sent(before(way=way), before, after).way == way
+
+
+def test_a_validator_of_a_model_may_convert_an_older_class_within():
+    before = model(price=TypedDict("Price", {"euros": int}))
+    convert = pydantic.BeforeValidator(lambda old: {"cents": 100 * old["euros"]})
+    after = model(price=Annotated[TypedDict("Price", {"cents": int}), convert])
+    assert sent(before(price={"euros": 2}), before, after).price == {"cents": 200}
+
+
+def test_a_computed_field_may_replace_its_source():
+    class Case(pydantic.BaseModel):
+        euros: int
+
+        @pydantic.computed_field(return_type=int)
+        def cents(self):
+            return 100 * self.euros
+
+    assert sent(Case(euros=2), Case, model(cents=int)).cents == 200

@@ -73,7 +73,7 @@ def _rendered_map(value: Mapping[Any, Any], arms: list[TypeDescription]) -> dict
     if keys and not any(map(_is_open, arms)) and (omitted := value.keys() - chain(*keys)):
         _warn_of_omitted(next(arm.own for arm in arms if arm.fields), omitted)
         value = {key: item for key, item in value.items() if key not in omitted}
-    of_dicts = [arm.parts[1] for arm in arms if arm.sort == "dict"]
+    of_dicts = [arm.parts[1] if arm.parts else arm for arm in arms if arm.sort in ("dict", "any")]
     return {
         _key(rendered(key)): _rendered(item, [each[key] for each in keys if key in each] + of_dicts)
         for key, item in value.items()
@@ -148,15 +148,17 @@ def _arms_in_dump(described: TypeDescription) -> Iterator[TypeDescription]:
 
 
 def _keys_of(described: TypeDescription) -> dict[str, TypeDescription]:
-    keys = {field.name: field.type for field in described.fields}
+    keys = {field.attribute: field.type for field in described.fields}  # a handler's dict may have either name
+    keys |= {field.name: field.type for field in described.fields}
     if (
-        models.has_serializers(described.own)
+        models.has_serializers(described.own) or models.changes_inner_keys(described.own)
         if described.sort == "model"
         else _decorated(described, "field_serializers")
     ):
         keys = dict.fromkeys(keys, _ANY)
     if described.sort == "model":
-        excluded = {field.name for field in described.fields if described.own.model_fields[field.attribute].exclude}
+        private = [field for field in described.fields if described.own.model_fields[field.attribute].exclude]
+        excluded = {name for field in private for name in (field.name, field.attribute)}
         keys = {name: each for name, each in keys.items() if name not in excluded}
     keys |= dict.fromkeys(_decorated(described, "computed_fields"), _ANY)
     return keys | {described.tag.field: _ANY} if described.tag else keys

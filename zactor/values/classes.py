@@ -293,6 +293,15 @@ class GivenFields(set[str]):
     def __repr__(self) -> str:
         return repr(set(self))
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return set, (list(self),)  # a program without this class may read the pickle of a user's model
+
+    def __copy__(self) -> GivenFields:
+        return GivenFields(self)
+
+    def __deepcopy__(self, _memo: object) -> GivenFields:
+        return GivenFields(self)
+
 
 def model_of(kind: Any, fields: dict[str, Any], is_set: Collection[str] | None = None) -> Any:
     """Make a model that has exactly these fields, and no private or extra values. This is a fast path of `made`."""

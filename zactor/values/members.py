@@ -5,7 +5,7 @@ the writer's names. They are in the layout of a message. The stored form may hol
 field of the type `Any`. So a member that is sent in that form has a *label* beside its value.
 
 A name that the reader lacks may be a new name of the reader's member with that value. This is assumed only if all
-names that both sides know have kept their values.
+names that both sides know have kept their values. A combination of flags, such as `ALL`, does not count for that.
 """
 
 from __future__ import annotations
@@ -63,7 +63,9 @@ class EnumVersions(NamedTuple):
 def label_of(member: enum.Enum) -> bytes:
     """Return the label of a member: its names, and a sample of the other members."""
     bits = member._value_ if isinstance(member, enum.Flag) else 0
-    return _label(member.__class__, member._name_, bits)
+    name = getattr(member, "_name_", "")
+    is_declared = member.__class__._member_map_.get(name) is member  # else `_missing_` has made it, with any name
+    return _label(member.__class__, name if is_declared else "", bits)
 
 
 @functools.lru_cache(maxsize=4096)
@@ -96,7 +98,8 @@ def labelled_member(kind: Any, value: Any, label: bytes) -> Any:
     names, sample = msgspec.msgpack.decode(label)
     written = {name: 1 << (bit - 1) if 0 < bit <= _width(value) else value for name, bit in names.items()}
     present = {name: each.value for name, each in kind.__members__.items()}
-    own = {each >> 8: each for each in _checksums(kind)}
+    pairs = zip(_checksums(kind), present.values(), strict=True)
+    own = {each >> 8: each for each, bits in pairs if not issubclass(kind, enum.Flag) or bits.bit_count() == 1}
     has_shifted = any(own.get(each >> 8, each) != each for each in sample)
     return kind(EnumVersions(kind.__name__, written, present, any(names.values()), has_shifted).translated(value))
 

@@ -224,7 +224,7 @@ def _model(kind: Any, plain: Any, *, is_trial: bool) -> Any:
     if known is not None and plain.__class__ is dict and plain.keys() == known.keys():
         return model_of(kind, {name: _value(type_, plain[name], is_trial) for name, type_ in known.items()})
     if _has_own_dump(kind) or kind.__private_attributes__:
-        if is_trial and _has_validators(kind):
+        if is_trial and has_validators(kind):
             raise ValueError(
                 "cannot send this pydantic model in the form that pydantic serializes: the receiver would run the "
                 "model's validators again, which could change its values"
@@ -269,6 +269,17 @@ def chooses_own_keys(kind: Any) -> bool:
     """Return whether a model's own code makes its whole dump, which may then have any form."""
     has_usual_dump = all(getattr(kind, name).__module__.startswith("pydantic") for name in _WAYS_TO_DUMP)
     return bool(kind.__pydantic_decorators__.model_serializers) or not has_usual_dump
+
+
+@functools.lru_cache(maxsize=4096)
+def changes_inner_keys(kind: Any) -> bool:
+    """Return whether a dataclass or a typed dict within a model may have other keys in the dump than its fields."""
+    schema = kind.__pydantic_core_schema__ if kind.__pydantic_complete__ else {}
+    return any(
+        part.get("computed_fields") or part.get("serialization") or part.get("serialization_alias")
+        for part in parts_of_schema(schema, skipped="serialization")
+        if str(part.get("type")).startswith(("dataclass", "typed-dict"))
+    )
 
 
 def keys_beside_fields(kind: Any) -> list[str]:
@@ -357,6 +368,7 @@ def has_serializers(kind: Any) -> bool:
 
 
 @functools.lru_cache(maxsize=4096)
-def _has_validators(kind: Any) -> bool:
+def has_validators(kind: Any) -> bool:
+    """Return whether functions take part in the validation of a model, at any depth."""
     parts = parts_of_schema(kind.__pydantic_core_schema__, skipped="serialization")
     return any(str(part.get("type")).startswith("function-") for part in parts)

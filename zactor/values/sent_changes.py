@@ -162,15 +162,21 @@ class _ChangedReader:
         """Convert a part to the first type of a union that takes it. The types that the old union had come first."""
         if plain is None and any(arm.own is type(None) for arm in arms):
             return None
-        suitable = [arm for arm in arms if self._suits(arm.own, plain, is_dump=is_dump)]
         old_names = _names_in(old_type)  # the union may stand within a collection
+        # The dump of a dataclass may have other keys than its fields, so the keys count only if there was a choice.
+        had_choice = old_type.count("|") > old_type.count("NoneType")
+        suitable = [
+            arm
+            for arm in arms
+            if self._suits(arm.own, plain, by_keys=is_dump and (had_choice or type_text(arm.kind) not in old_names))
+        ]
         suitable.sort(key=lambda arm: (not _names_in(type_text(arm.kind)) <= old_names, arm.kind is not type(plain)))
         for arm in suitable:
             with contextlib.suppress(_OtherType):
                 return self.value(arm, plain, old_type, is_dump=is_dump)
         raise _OtherType("matches none of its declared types")
 
-    def _suits(self, kind: Any, plain: Any, *, is_dump: bool) -> bool:
+    def _suits(self, kind: Any, plain: Any, *, by_keys: bool) -> bool:
         """Return whether a part may be an object of `kind`, judged by its tag and by the names of its fields."""
         if not has_shape(kind) or issubclass(kind, enum.Enum) or generic_of(kind) not in self._old_names:
             return True
@@ -179,7 +185,7 @@ class _ChangedReader:
                 return bool(plain.get(tag.field) == tag.value)
             return isinstance(plain, list | tuple) and tag.value in plain[:1]
         old = self._shapes[self._old_names[generic_of(kind)]]
-        if is_dump and old.sort == "fields" and isinstance(plain, dict):  # only a dump has several maps in a union
+        if by_keys and old.sort == "fields" and isinstance(plain, dict):  # only a dump has several maps in a union
             return plain.keys() == old.fields.keys()
         if not (is_model(kind) and isinstance(plain, dict)):
             return True

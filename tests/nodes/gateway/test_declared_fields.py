@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import pickle
 import sys
 import types
 from dataclasses import dataclass, field
@@ -378,3 +379,50 @@ def test_a_string_for_bytes_is_logged_once_for_each_field(events):
     for key in "ab":
         declared.warn_of_base64({"name": "a", "content": "YQ==", "parts": {key: [{"content": "YQ=="}]}})
     assert [each["field"] for each in events] == ["Keep.content", "Part.content"]
+
+
+# --- keys that are declared in other ways
+class Camel(msgspec.Struct, rename="camel"):
+    user_id: int
+
+
+@dataclass
+class Square:
+    side: int
+
+    @pydantic.computed_field(return_type=int)
+    def area(self):
+        return self.side**2
+
+
+class Drawing(BaseModel):
+    square: Square
+
+
+class Sender(typing_extensions.TypedDict):
+    name: Annotated[str, Field(alias="from")]
+
+
+class Letter(BaseModel, serialize_by_alias=True):
+    sender: Sender
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "expected"),
+    [
+        (Camel, {"user_id": 1, "hash": 2}, {"user_id": 1}),
+        (Drawing, Drawing(square=Square(2)), {"square": {"side": 2, "area": 4}}),
+        (Letter, Letter(sender={"from": "ada"}), {"sender": {"from": "ada"}}),
+        (dict[str, Camel] | Any, {"a": {"b": 1}}, {"a": {"b": 1}}),
+    ],
+)
+@pytest.mark.filterwarnings("ignore:a gateway's callers")
+def test_an_answer_keeps_each_declared_key(kind, value, expected, monkeypatch):
+    monkeypatch.setattr(sidecar, "log", lambda *_: None)
+    message = types.new_class("Fetch", (Message[kind],), exec_body=lambda body: body.update(__module__=__name__))
+    route = MessageRoute("node", "node", _contract(message, layout_of(message), False), None, is_published=False)
+    assert plain_here(route, Opaque(name="", body=encoded(packed(value, kind)))) == expected == rendered(value, kind)
+
+
+def test_the_pickle_of_a_callers_model_needs_no_zactor():
+    assert b"zactor" not in pickle.dumps(posted(PartRefund, {"order": 1, "cents": 2}))

@@ -27,6 +27,7 @@ from msgspec.msgpack import Ext
 
 from zactor.kernel.formats.type_tables import TypeEntry, TypeTable
 from zactor.values.members import EnumVersions, UnknownMember
+from zactor.values.models import has_validators
 from zactor.values.packing import packed
 from zactor.values.plain import INTEGER, UNDECODABLE, Unkeepable, decode_any, encoded, unchanged
 from zactor.values.reading import reader_of
@@ -58,6 +59,7 @@ class _Place(NamedTuple):
     field: str  # such as `Order.lines`, for errors
     is_lenient: bool = False  # even a class of the basic layout refuses only single values here
     is_key: bool = False
+    is_validated: bool = False  # within a model whose validators may convert an older version
 
 
 class VersionMatch:
@@ -121,7 +123,8 @@ class VersionMatch:
 
     # --- enums and collections
     def _members(self, theirs: TypeEntry, ours: TypeEntry, place: _Place) -> Mapper:
-        has_shifted = any(ours.members.get(name, value) != value for name, value in theirs.members.items())
+        moved = [ours.members[name] for name, value in theirs.members.items() if ours.members.get(name, value) != value]
+        has_shifted = any(not (theirs.sort == ours.sort == "flag") or value.bit_count() == 1 for value in moved)
         versions = EnumVersions(theirs.name, theirs.members, ours.members, theirs.sort == "flag", has_shifted)
         for name in (name for name in theirs.members if name not in ours.members):
             with contextlib.suppress(UnknownMember):
@@ -132,7 +135,7 @@ class VersionMatch:
                 f"{place.field} may be sent as {name}, which the receiver's {ours.name} does not have; "
                 "give the receiver that member first"
             )
-        if not has_shifted:
+        if not moved:
             return unchanged
 
         def mapped(value: Any) -> Any:
@@ -208,6 +211,9 @@ class VersionMatch:
                 for each in theirs.fields
                 if self._writer.differs_in_json(each.type)
             )
+        own = self._reader.descriptions[present] if self._reader.descriptions else None
+        if own is not None and own.sort == "model" and has_validators(own.own):
+            place = place._replace(is_validated=True)
         mappers = {}
         is_same = not because and len(sources) == len(theirs.fields) and theirs.is_positional == ours.is_positional
         for index, source in sources.items():
@@ -219,7 +225,10 @@ class VersionMatch:
         tag = ours.tag if self._writer.is_basic else theirs.tag
         if is_same and bool(tag) == bool(ours.tag):
             return unchanged
-        described = self._reader.descriptions[present].fields if self._reader.descriptions else ()
+        described = () if own is None else own.fields
+        lacks_field = any(each.is_required and index not in sources for index, each in enumerate(ours.fields))
+        if place.is_validated and lacks_field:  # a validator makes that field, or else the decoder refuses the value
+            ours = msgspec.structs.replace(ours, reads_other_keys=True)
         mapper = _ObjectMapper(msgspec.structs.replace(theirs, tag=tag), ours, sources, mappers, described, of_fields)
         return mapper.of_array if theirs.is_positional else mapper.of_map
 
@@ -244,14 +253,15 @@ class VersionMatch:
         ours = {index: self._reader.entries[index] for index in self._reader.arms(present)}
         if all(any(arm.sort == "any" for arm in arms.values()) for arms in (theirs, ours)):
             return unchanged  # an object travels in the stored form there, so a map is a plain dict
-        names = {arm.name for arm in theirs.values()}
+        names = {arm.name: _names_in(arm) for arm in theirs.values()}
         mappers: list[tuple[TypeEntry, Mapper]] = []
         for index, arm in theirs.items():
             partner = _partner(arm, ours, names)
             if partner is None:
                 if _forms(arm):
                     refuse = self._refusing(_other_type(arm, self._reader.entries[present], place), arm)
-                    mappers.append((arm, refuse if _is_class(arm) else unchanged))
+                    may_be_mistaken = any(_is_class(own) and _look_alike(arm, own) for own in ours.values())
+                    mappers.append((arm, refuse if _is_class(arm) and may_be_mistaken else unchanged))
                 continue
             own = ours[partner]
             is_unsure = any(other is not arm and _look_alike(arm, other) for other in theirs.values())
@@ -262,6 +272,10 @@ class VersionMatch:
                 self.problems.append(
                     f"{place.field} is in a key, where {own.name} and {rival.name} look alike; keep its type"
                 )
+            elif rival and _is_split(arm, own, rival):
+                self.problems.append(f"{place.field} is sent as {arm}, and may be read as {own} or as {rival}")
+                at = self._reader.entries.index(rival)
+                mapper = functools.partial(_by_keys, own, rival, mapper, self._plan(index, at, place))
             elif rival:
                 mapper = functools.partial(self._as_arm, mapper, partner, present)
             if self._writer.is_basic:  # the reader's arm has to say what the writer has left out
@@ -333,10 +347,13 @@ class _ObjectMapper(NamedTuple):
             return value
         given = {index: value[each.name] for index, each in enumerate(self.theirs.fields) if each.name in value}
         if self.problem and not self.ours.reads_other_keys and given.keys() - self.sources.values():
-            raise LayoutMismatch(self.problem)
+            new = {each.name for index, each in enumerate(self.ours.fields) if index not in self.sources}
+            if new - value.keys():  # the dump of a model also has its computed fields
+                raise LayoutMismatch(self.problem)
         rest = dict(value)  # a tag stays, and so do the extra values of a model
+        keeps_others = self.ours.sort == "model" or self.ours.reads_other_keys
         for index, field in enumerate(self.theirs.fields):
-            if index in self.sources.values() or field.was == "" or self.ours.sort != "model":
+            if index in self.sources.values() or field.was == "" or not keeps_others:
                 rest.pop(field.name, None)
         return self._made(given, rest)
 
@@ -444,19 +461,34 @@ def _takes(ours: TypeEntry, theirs: TypeEntry) -> bool:
     return not _forms(theirs) or (ours.name not in _PARSED_TEXTS and set(_forms(theirs)) <= set(_forms(ours)))
 
 
-def _partner(arm: TypeEntry, ours: dict[int, TypeEntry], written_names: set[str]) -> int | None:
+def _names_in(entry: TypeEntry) -> set[str]:
+    return {*(field.name for field in entry.fields), *entry.members}
+
+
+def _is_split(arm: TypeEntry, own: TypeEntry, rival: TypeEntry) -> bool:
+    """Return whether some keys of a typed dict have moved to a new arm of its union."""
+    return arm.sort == rival.sort == "typed dict" and bool((_names_in(arm) - _names_in(own)) & _names_in(rival))
+
+
+def _by_keys(own: TypeEntry, rival: TypeEntry, as_own: Mapper, as_rival: Mapper, value: Any) -> Any:
+    is_of_rival = value.keys() <= _names_in(rival) and not value.keys() <= _names_in(own)
+    return as_rival(value) if is_of_rival else as_own(value)
+
+
+def _partner(arm: TypeEntry, ours: dict[int, TypeEntry], written_names: dict[str, set[str]]) -> int | None:
     """Return the reader's arm that an arm of the writer has most likely become, or None."""
-    names = {*(field.name for field in arm.fields), *arm.members}
+    names = _names_in(arm)
     ranks = {}
     for index, own in ours.items():
         if arm.tag and own.tag:
             fits = arm.tag == own.tag
         elif not _forms(arm) or own.name == "UnsetType" or (_is_class(own) and own.name in written_names):
-            fits = own.name == arm.name
+            has_absorbed = names <= _names_in(own) and not names <= written_names.get(own.name, names)
+            fits = own.name == arm.name or has_absorbed
         else:
             fits = _takes(own, arm)
         if fits:
-            shared = names & {*(field.name for field in own.fields), *own.members}
+            shared = names & _names_in(own)
             ranks[index] = own.name == arm.name, len(shared), own.sort == arm.sort, bool(_forms(own))
     return max(ranks, key=ranks.__getitem__, default=None)
 
