@@ -274,10 +274,13 @@ class LightAdversary:
             wake = 0
         if sender[:1] == "@":
             hold = max(hold, tactics.request_chance * pick((0, 1, 2)))
+        crash = tactics.crash_chance
+        if tactics.reaches and (name in self._opponents.broadcasts or path is None or path.target[:1] == "@"):
+            crash = 0  # the round has to go on, while a replica forgets its answer
         return _Habit(
             split=tactics.split_chance * percent if self._may_hold and self._rng.percent(tactics.cue_chance) else 0,
             hold=hold * percent,
-            crash=tactics.crash_chance * pick(CRASH_FACTORS) * percent,
+            crash=crash * pick(CRASH_FACTORS) * percent,
             other=tactics.other_chance * pick((0, 1, 5)) * percent // 2,
             wake=wake * percent,
         )

@@ -106,8 +106,8 @@ def _narrowing(rng: IntegerRng) -> Tactics:
         hold_chance=0,
         reaches=("majority", "majority", "majority", *rng.pick(_SHORT_REACHES)),
         lose_chance=rng.pick((50, 100)),
-        crash_chance=rng.pick((0, 10, 25)),
-        node_faults_max=6,
+        crash_chance=rng.pick((0, 10, 30)),
+        node_faults_max=10,
     )
 
 
