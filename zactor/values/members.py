@@ -49,7 +49,8 @@ class EnumVersions(NamedTuple):
     def _single(self, value: Any) -> Any:
         names = [name for name, each in self.written.items() if each == value]
         for name in names:
-            if name in self.present:
+            # A name that is an alias on both sides, such as `LATEST`, may have moved to another member.
+            if name in self.present and (name == names[0] or not self._is_alias(name)):
                 return self.present[name]
         others = [name for name, each in self.present.items() if each == value]
         if names and others and self.has_shifted:
@@ -58,6 +59,9 @@ class EnumVersions(NamedTuple):
                 f"for {others[0]}; give the receiver that member first, or keep the name, as in {names[0]} = NEW_NAME"
             )
         return value  # the member was renamed, or the class decides: it may have `_missing_`
+
+    def _is_alias(self, name: str) -> bool:
+        return name != next((first for first, value in self.present.items() if value == self.present[name]), name)
 
 
 def label_of(member: enum.Enum) -> bytes:
