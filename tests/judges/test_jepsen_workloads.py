@@ -48,8 +48,10 @@ def judge(tmp_path, monkeypatch, capsys):
         ("write [0 1]; write [1 2]", "read [0 nil] > [0 1]", "read [0 nil] > [0 2]", ""),
         ("write [0 1]; write [1 2]", "cas [0 [1 2]]", "cas [1 [1 2]]", ""),
         ('write "" :key 1', 'read nil :key 1 > ""', "read nil :key 1 > nil", ""),
-        ("add 2; add -3", "read > -1", "read > 2", ""),
-        ("add [0 2]; add [1 3]", "read [0 nil] > [0 2]", "read [0 nil] > [0 5]", ""),
+        ("add 2; add -3", "read > -1", "read > 2", "--model counter"),
+        ("add [0 2]; add [1 3]", "read [0 nil] > [0 2]", "read [0 nil] > [0 5]", "--level linearizable"),
+        ("broadcast 1; broadcast 2; read > [1 2]", "read > [2 1]", "read > [1]", "--level converges"),
+        ("write [1 2]; read > [1 2]", "read > [1 2]", "read > [2 1]", "--level converges"),
         ("add 1; add 2; read > #{1 2}", "read > #{2 1}", "read > #{1}", "--level converges"),
         ("enqueue 1; enqueue 2", "dequeue > 1", "dequeue > 2", "--model queue"),
         ('append "a" :key 1', 'get nil :key 2 > ""', 'get nil :key 1 > ""', ""),
@@ -67,6 +69,7 @@ def test_a_workload_with_a_model_gets_its_verdict(judge, start, right, wrong, fl
         ("add 1; read > #{1 2}", 3, "workload set"),
         ("add [0 1]; read [0 nil] > [0 #{1}]", 3, "workload set"),
         ("add 1", 1, "a counter or of a set"),
+        ("add 1; read > 0; read > 1", 3, "--level linearizable"),
         ("add :x; read > 1", 1, "a number"),
         ("txn [[:r 1 nil]] > [[:r 1 1]]; txn [[:w 1 1]]", 3, "rw-register"),
         ("poll [[:poll]]", 1, "workload kafka"),
@@ -92,6 +95,17 @@ def test_an_unknown_operation_of_an_own_history_has_its_line(judge, level):
     _, said = judge(head + '{"event":"invoke","at":0,"id":0,"client":"a","function":"swap"}\n', "--level", level)
 
     assert "h:2: operation 0 of client a" in said
+
+
+def test_a_linearizable_counter_needs_no_flag(judge):
+    assert judge(edn("add 1; read > 1"))[0] == 0
+
+
+@pytest.mark.parametrize(("last", "code"), [(1, 0), (0, 3)])
+def test_without_times_the_order_of_the_file_shows_the_final_reads(judge, last, code):
+    text = edn(f"read > 0; add 1; read > 1; read > {last}").replace(":time", ":other")
+
+    assert judge(text, "--level", "converges")[0] == code
 
 
 def test_tags_comments_and_other_processes_are_passed_over(judge):

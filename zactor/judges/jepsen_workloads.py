@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from zactor.judges.history import Call, HistoryFile, Operation, WrongOperation
 from zactor.judges.models import BUILT_IN
 from zactor.judges.transactions.lists import FUNCTION, LIST_APPEND
+from zactor.judges.verdict import Verdict
 
 _FUNCTIONS = {name: model.reads | model.writes for name, model in BUILT_IN.items() if name != "names"}
 """The functions of each model for which Jepsen has a workload."""
@@ -49,12 +50,12 @@ def translated(history: HistoryFile, model: str | None) -> HistoryFile:
                 raise _without_model(each, "set")
     if model == LIST_APPEND or not operations or (model is None and _has_steps(operations[0].call)):
         return history  # the judges of transactions check each step
-    operations = with_keys(operations)
+    operations = _with_keys(operations)
     name = model or _model_for(operations)
     return replace(history, model=name, operations=[replace(each, call=_call_of(each, name)) for each in operations])
 
 
-def with_keys(operations: list[Operation]) -> list[Operation]:
+def _with_keys(operations: list[Operation]) -> list[Operation]:
     """Take the keys out of the values, if these are the pairs `[key value]` of `jepsen.independent`."""
     if not any(_shows_key(each.call) for each in operations):
         return operations
@@ -69,6 +70,34 @@ def with_keys(operations: list[Operation]) -> list[Operation]:
         result = call.result[1] if call.known else None
         found.append(replace(each, call=Call(call.function, json.dumps(key), (value,), result, call.known)))
     return found
+
+
+def for_convergence(operations: list[Operation]) -> list[Operation]:
+    """Prepare any workload for the comparison of its final reads. Raises `WrongOperation`."""
+    has_times = any(each.invoked_ns for each in operations)
+    is_of_sets = any(each.call.function in ("add", "broadcast") for each in operations)
+    found = []
+    for each in _with_keys(operations):
+        call = each.call
+        if is_of_sets and isinstance(call.result, tuple):  # a node may list its elements in any order
+            call = replace(call, result=tuple(sorted(call.result, key=repr)))
+        if has_times:
+            found.append(replace(each, call=call))
+        else:
+            position = each.invoked if each.invoked >= 0 else -1 - each.invoked
+            found.append(replace(each, call=call, invoked_ns=position, ended_ns=each.completed))
+    return found
+
+
+def refuse_weak_counter(history: HistoryFile, verdict: Verdict) -> None:
+    """Raise `WrongOperation` for a counter that is not linearizable, since Jepsen's own checkers demand less."""
+    if history.model == "counter" and verdict.word == "violation":
+        reads = [each for each in verdict.evidence if each.call.function == "read"]
+        raise WrongOperation(
+            (reads or history.operations)[-1],
+            "is of a counter that is not linearizable, which Jepsen's workload counter may allow; add --level "
+            "linearizable if yours must be, or --level converges to compare only its final reads",
+        )
 
 
 def _shows_key(call: Call) -> bool:

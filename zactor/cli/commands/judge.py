@@ -15,7 +15,7 @@ from zactor.cli.common import FAILED, OK, STANDARD, USAGE, VIOLATION, JsonOption
 from zactor.errors import UserError
 from zactor.judges.history import HistoryFile, Operation, WrongOperation, read
 from zactor.judges.jepsen import is_jepsen, read_jepsen
-from zactor.judges.jepsen_workloads import translated, with_keys
+from zactor.judges.jepsen_workloads import for_convergence, refuse_weak_counter, translated
 from zactor.judges.judge import BOUNDED, MODEL_NAMES, NAMES, holds_for_prefixes, judge_named, model_named
 from zactor.judges.linearizability import STEPS_EACH, STEPS_MAX
 from zactor.judges.verdict import Verdict, lines
@@ -30,6 +30,7 @@ _CODES = {"ok": OK, "violation": VIOLATION, "unknown": FAILED}
 
 @app.command()
 def judge(
+    context: typer.Context,
     file: Annotated[
         Path, typer.Argument(metavar="HISTORY", help="A recorded history; - reads it from standard input.")
     ],
@@ -81,6 +82,9 @@ def judge(
         with quietly():
             found = model_named(name, Path.cwd()) if name else None
         verdict = judge_it(recorded.operations, found)
+        source = context.get_parameter_source("level")
+        if recorded.lines is not None and model is None and source is not None and source.name == "DEFAULT":
+            refuse_weak_counter(recorded, verdict)
     except WrongOperation as wrong:
         raise UserError(f"{_name_of(file)}:{recorded.line_of(wrong.event)}: {wrong}") from None
     if as_json:
@@ -99,7 +103,7 @@ def _prepared(recorded: HistoryFile, model: str | None, level: str) -> HistoryFi
     if recorded.lines is None or not is_built_in:
         return recorded
     if level == "converges":  # it compares the final reads of any workload
-        return replace(recorded, operations=with_keys(recorded.operations))
+        return replace(recorded, operations=for_convergence(recorded.operations))
     return translated(recorded, model)
 
 
