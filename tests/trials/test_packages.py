@@ -2,6 +2,7 @@
 
 import random
 import re
+import sched
 import sys
 import time
 
@@ -13,7 +14,7 @@ from zactor.sim.heap import WALL_NS
 from zactor.sim.package_world import PackageWorld
 
 PACKAGE = """\
-import datetime, random, secrets, time, uuid
+import dataclasses, datetime, random, sched, secrets, time, uuid
 from time import clock_gettime, monotonic
 
 def spin():
@@ -25,7 +26,17 @@ def stamp():
     cards = list(range(9))
     random.shuffle(cards)
     clocks = monotonic(), clock_gettime(time.CLOCK_REALTIME), time.thread_time_ns(), datetime.datetime.now()
+    clocks += Stored().read()
     return repr((clocks, cards, random.gauss(), random.Random().random(), uuid.uuid4(), secrets.token_hex()))
+
+@dataclasses.dataclass
+class Stored:
+    made: float = dataclasses.field(default_factory=time.perf_counter)
+    plain = time.monotonic
+    static = staticmethod(time.monotonic)
+
+    def read(self, timer=monotonic, *, named=time.process_time):
+        return self.made, self.plain(), self.static(), timer(), named(), sched.scheduler().timefunc()
 """
 
 APP = """\
@@ -138,6 +149,26 @@ def test_the_rarer_clocks_are_virtual_and_no_escape():
     assert round(wall_s) == WALL_NS // 10**9 + 5
     assert dates == (time.gmtime(wall_s), local, time.ctime(wall_s), time.ctime(wall_s), time.strftime("%c", local))
     assert (given, escapes) == ((1970, random.Random(1).random()), [])
+
+
+def test_a_clock_that_an_import_has_stored_is_virtual_only_in_the_simulation(write):
+    import stamps
+
+    for _ in range(2):
+        with guarded() as escapes:
+            readings = stamps.Stored().read()
+
+        assert (max(readings) < 1e-6, len(set(readings)), escapes) == (True, 6, [])
+        assert stamps.Stored.plain is stamps.Stored.static is sched.scheduler().timefunc is time.monotonic
+
+
+def test_a_sleep_that_is_stored_beside_a_clock_advances_that_clock():
+    with guarded():
+        events = sched.scheduler()
+        events.enter(2, 0, int)
+        events.run()
+
+        assert 2 <= events.timefunc() < 2.001
 
 
 def test_stored_seeds_keep_their_times_and_numbers():

@@ -40,6 +40,7 @@ from zactor.kernel.events import step_owner
 from zactor.sim.heap import WALL_NS
 from zactor.sim.package_world import SPIN_READINGS, PackageWorld, running_cell
 from zactor.sim.spinning import SPIN_WARNINGS
+from zactor.sim.stored_functions import StoredFunction, stored_in
 
 
 class SimulationEscape(ZactorError):
@@ -137,7 +138,16 @@ _RARE_CLOCKS: dict[str, Callable[..., Any]] = {
     "time.strftime": lambda watch, form: time.strftime(form, time.localtime(watch.wall_s(1))),
 }
 
-_NO_ESCAPES = frozenset((*_RARE_CLOCKS, _SECRETS, "Random.seed"))
+_STORED: dict[str, Callable[..., Any]] = {
+    "stored time.time": lambda watch: watch.wall_s(_WALL_STEP_NS),
+    "stored time.time_ns": lambda watch: _clock_ns(watch, time.CLOCK_REALTIME),
+    **dict.fromkeys(("stored time.monotonic", "stored time.perf_counter"), lambda watch: _clock_ns(watch) / 1e9),
+    **dict.fromkeys(("stored time.monotonic_ns", "stored time.perf_counter_ns"), _clock_ns),
+    "stored time.sleep": _Watch.advance,
+}
+"""The functions that an import has stored, as in a default argument. They count among the rarer clocks."""
+
+_NO_ESCAPES = frozenset((*_RARE_CLOCKS, *_STORED, _SECRETS, "Random.seed"))
 """The functions that are virtual for an actor's own code, too."""
 
 _PURE_WITH = {
@@ -153,6 +163,7 @@ def _seed(watch: _Watch, generator: random.Random, a: Any = None, version: int =
 
 _VIRTUAL: dict[str, Callable[..., Any]] = {
     **_RARE_CLOCKS,
+    **_STORED,
     "Random.seed": _seed,
     "random.seed": lambda watch, *values, **named: _seed(watch, watch.rng, *values, **named),
     "time.time": _Watch.wall_s,
@@ -347,7 +358,7 @@ class _Replacement(NamedTuple):
 
     owner: Any
     name: str
-    original: object
+    original: Any
     guard: object
 
 
@@ -375,6 +386,15 @@ _FUNCTIONS = list(_replacements())
 _DATE_METHODS = list(_date_replacements())
 # In reverse, so the first entry wins for a function with two names, such as `open` and `io.open`.
 _BY_IDENTITY = {id(function): each for each in reversed(_FUNCTIONS) for function in (each.original, each.guard)}
+
+_STORED_GUARDS = {
+    id(each.original): _Guard(name, each.original, CLOCK) if name in _STORED else each.guard
+    for each in _FUNCTIONS
+    if each.owner is time and (name := f"stored time.{each.name}")
+}
+
+_stored_clocks: dict[str, tuple[object, list[StoredFunction]]] = {}
+"""Each module that was searched for stored clocks, with their places."""
 
 _plain_libraries: dict[str, object] = {}
 """The modules of Python, zactor and installed packages that need no guards. Searching them for each seed is slow."""
@@ -406,9 +426,22 @@ def _guard_aliases(title: str, module: object, *, is_guarded: bool) -> None:
     file = names.get("__file__") or _OWN
     is_foreign = is_users_file(file)
     is_watched = is_foreign or (not file.startswith(_OWN) and _is_installed(file))
+    stored = _clocks_stored_in(title, module) if is_watched or title == "sched" else []
+    for each in stored:
+        guard = _STORED_GUARDS[id(each.function)]
+        each.exchange(*((each.function, guard) if is_guarded else (guard, each.function)))
     if not is_watched or _BY_IDENTITY.keys().isdisjoint(map(id, list(names.values()))):
-        (_plain_others if is_foreign else _plain_libraries)[title] = module
+        if not stored:
+            (_plain_others if is_foreign else _plain_libraries)[title] = module
         return
     for name, value in list(names.items()):
         if (known := _BY_IDENTITY.get(id(value))) is not None:
             names[name] = known.guard if is_guarded else known.original
+
+
+def _clocks_stored_in(title: str, module: object) -> list[StoredFunction]:
+    """Return the stored clocks of a module. A `sleep` beside them is replaced, too, or a wait would never end."""
+    if title not in _stored_clocks or _stored_clocks[title][0] is not module:
+        found = list(stored_in(vars(module), _STORED_GUARDS))
+        _stored_clocks[title] = module, found if any(each.function.__name__ != "sleep" for each in found) else []
+    return _stored_clocks[title][1]

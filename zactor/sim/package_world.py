@@ -67,6 +67,10 @@ class PackageWorld:
             self._last_ns = shown_ns + READ_NS
         return int(_tapped(cell, "clock", self._last_ns))
 
+    def advance(self, seconds: float) -> None:
+        """Set the clock forward, in place of a sleep."""
+        self._gain_ns += max(0, round(seconds * 1e9))
+
     def wall_s(self, step_ns: int = READ_NS) -> float:
         """Read the wall clock, in seconds since 1970."""
         return (WALL_NS + self.monotonic_ns(step_ns)) / 1e9

@@ -1,0 +1,71 @@
+"""Finds where the definitions of a module have stored certain functions, as in `def f(timer=time.monotonic)`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from types import FunctionType
+from typing import Any, NamedTuple
+
+
+class StoredFunction(NamedTuple):
+    """A function in a default argument, a closure or an attribute of a class. `read` and `write` reach that place."""
+
+    function: Any
+    read: Callable[[], Any]
+    write: Callable[[Any], None]
+
+    def exchange(self, old: object, new: object) -> None:
+        """Put `new` in the place, unless the program has stored something other than `old` there."""
+        with suppress(AttributeError, LookupError, TypeError, ValueError):  # the place is gone, or is of C
+            if self.read() is old:
+                self.write(new)
+
+
+def stored_in(names: Mapping[str, Any], wanted: Mapping[int, object]) -> Iterator[StoredFunction]:
+    """Yield the places of the functions whose ids are `wanted`, in a module with these globals."""
+    waiting = list(names.values())
+    seen: set[int] = set()
+    while waiting:
+        each = waiting.pop()
+        kind = type(each)
+        if kind is staticmethod or kind is classmethod:
+            waiting.append(each.__func__)
+        elif kind is FunctionType and id(each) not in seen:
+            seen.add(id(each))
+            if each.__defaults__ or each.__kwdefaults__ or each.__closure__:
+                yield from _in_function(each, wanted, waiting)
+        elif issubclass(kind, type) and id(each) not in seen and vars(each).get("__module__") == names.get("__name__"):
+            seen.add(id(each))
+            for name, value in list(vars(each).items()):
+                function = value.__func__ if type(value) is staticmethod else value
+                waiting.append(function)
+                if id(function) in wanted:
+                    yield StoredFunction(function, partial(getattr, each, name), partial(type.__setattr__, each, name))
+
+
+def _in_function(function: Any, wanted: Mapping[int, object], inner: list[Any]) -> Iterator[StoredFunction]:
+    """Yield the places in a function. Add the values of its closure to `inner`, since it may wrap another."""
+    for index, value in enumerate(function.__defaults__ or ()):
+        if id(value) in wanted:
+            yield _default(function, index)
+    named = function.__kwdefaults__ or {}
+    for name, value in named.items():
+        if id(value) in wanted:
+            yield StoredFunction(value, partial(named.get, name), partial(named.__setitem__, name))
+    for cell in function.__closure__ or ():
+        try:
+            inner.append(value := cell.cell_contents)
+        except ValueError:  # the variable has no value yet
+            continue
+        if id(value) in wanted:
+            place = cell, "cell_contents"
+            yield StoredFunction(value, partial(getattr, *place), partial(setattr, *place))
+
+
+def _default(function: Any, index: int) -> StoredFunction:
+    def write(value: Any) -> None:
+        function.__defaults__ = (*function.__defaults__[:index], value, *function.__defaults__[index + 1 :])
+
+    return StoredFunction(function.__defaults__[index], lambda: function.__defaults__[index], write)
