@@ -177,7 +177,9 @@ def run_again(
     if story and not as_json and not is_shrinking:
         _print_story(topology, plan, result, changes=changes)
     print_result(result, as_json=as_json)
-    if result.trace != bundle.result.trace:
+    if result.trace != bundle.result.trace and bundle.version != VERSION:  # a journal's bytes name the version
+        say(f"the run differs from that of {shown(path)}, perhaps only because zactor {bundle.version} made that one")
+    elif result.trace != bundle.result.trace:
         say(f"the run differs from that of {shown(path)}: the code, its settings or a model have changed since then")
     say(_recurrence_text(result, bundle, path))
     if is_shrinking:
