@@ -72,14 +72,26 @@ class Impatient(Door):
 
 
 class Timing(Door):
-    clock_name: str = "now_ns"
+    reading: str = "self.now_ns()"
     reads: bool = False
 
     async def open(self, number: int) -> None:
-        clock = getattr(self, self.clock_name)
-        began_ns = clock()
+        began = eval(self.reading)
         await (self.disk.read("state") if self.reads else self.disk.replace("state", b"x"))
-        assert clock() > began_ns
+        assert eval(self.reading) > began
+
+
+class Punctual(Door):
+    """Has a bug behind a deadline that its timer meets to the nanosecond."""
+
+    test: str
+
+    async def open(self, number: int) -> None:
+        first_ns = self.now_ns()
+        await self.disk.read("state")
+        second_ns = self.now_ns()
+        await self.sleep(0.1)
+        assert not eval(self.test)
 
 
 class Guest(Workload):
@@ -93,6 +105,23 @@ class Guest(Workload):
             except Failure as failure:
                 self.unknown(operation, failure)
             await self.sleep(0.5)
+
+
+class Counting(Door):
+    count: int = 0
+
+    async def open(self, number: int) -> None:
+        self.count += 1
+        assert number >= 0 or self.count > 50
+
+
+class Inspector(Guest):
+    async def run(self) -> None:
+        await self.ask(self.doors[0], Knock(number=-1))
+
+
+class InspectedGuest(Guest):
+    last_client = "./doors.py:Inspector"
 
 
 def first_knocks_succeed(operations) -> Verdict | None:
@@ -110,11 +139,11 @@ def written(tmp_path_factory):
     folder = tmp_path_factory.mktemp("doors")
     (folder / "doors.py").write_text(SOURCE)
 
-    def write(node, sim):
+    def write(node, sim, workload="Guest"):
         file = folder / "doors.yaml"
         file.write_text(
             f"name: doors\nnodes: {{door: {{kind: ./doors.py:{node}}}}}\n"
-            f"sim: {{workload: ./doors.py:Guest, clients: 2, heal: 5s, {sim}}}\n"
+            f"sim: {{workload: ./doors.py:{workload}, clients: 2, heal: 5s, {sim}}}\n"
         )
         return file
 
@@ -176,11 +205,24 @@ def test_an_outage_follows_for_and_keeps_to_spare_and_without(written):
     assert draw_outage(calm, runner.plan_of(calm, 1), 1) is None
 
 
-@pytest.mark.parametrize("settings", ["{}", "{reads: true}", "{clock_name: wall_ns}"])
+READINGS = ("now_ns() // 1000", "wall_ns() / 1e9", "clock.raw_ns()", "clock.time_ns()", "clock.machine()")
+
+
+@pytest.mark.parametrize("settings", ["{}", "{reads: true}", *(f"{{reading: 'self.{each}'}}" for each in READINGS)])
 def test_an_actor_may_rely_on_the_time_that_its_disk_takes(written, settings):
     outcome = searched(written(f"Timing, settings: {settings}", "strict: true, without: [step]"), events=500)
 
     assert (outcome.result.rule, outcome.lack) == ("", "an actor needs time to pass between two of its turns")
+
+
+@pytest.mark.parametrize("test", ["self.now_ns() >= second_ns + 10**8", "self.now_ns() <= first_ns + 10**8"])
+def test_a_failure_at_an_exact_deadline_counts(written, test):
+    topology = load(written(f"Punctual, settings: {{test: '{test}'}}", "strict: true"))
+    passed = runner.SeedResult(seed=1, verdict="ok", events=500, operations=1000)
+
+    outcome = search(topology, runner.plan_of(topology, 1), passed)
+
+    assert (outcome.result.rule, outcome.lack) == ("mistake", "")
 
 
 def test_a_judge_may_rely_on_the_operations_of_a_long_run(written):
@@ -189,6 +231,15 @@ def test_a_judge_may_rely_on_the_operations_of_a_long_run(written):
     result = runner.run(topology, plan)
 
     assert result.verdict == "violation"
+    assert counting_run(topology, (plan, result), partial(runner.run, topology)) is None
+
+
+def test_a_request_of_the_last_client_may_rely_on_the_operations_of_a_long_run(written):
+    topology = load(written("Counting", "", "InspectedGuest"))
+    plan = replace(runner.plan_of(topology, 1), faults=(), clients=(0, 1), for_ns=SECOND_NS)
+    result = runner.run(topology, plan)
+
+    assert result.because.startswith("door: AssertionError")
     assert counting_run(topology, (plan, result), partial(runner.run, topology)) is None
 
 
@@ -212,6 +263,7 @@ RECOVERING = "{at_most: 1, recovering: is_recovering}"
         ("1", [(2, "kill", "door/0"), (2.9, "kill", "door/1")], 2),
         (RECOVERING, [(2, "kill", "door/0"), (2.9, "kill", "door/1")], 1),
         (RECOVERING, [(2, "kill", "door/0"), (2.9, "kill", "door/0")], 2),
+        (RECOVERING, [(0.5, "kill", "door")], 0),
         (RECOVERING, [(2, "kill", "door/0"), (4, "kill", "door/1")], 2),
     ],
 )

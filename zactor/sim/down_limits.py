@@ -30,7 +30,7 @@ class DownLimits:
                 names = [each.name for each in member.process.instances if each.node == node]
                 down.update([name for name in names if self._is_down(member, name, limit)])
                 hit.update(names if process in processes else ())
-            if hit - down and len(hit | down) > limit.at_most:
+            if hit and len(hit | down) > limit.at_most:
                 return False
         return True
 

@@ -29,6 +29,7 @@ from zactor.sim.heap import SECOND_NS
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.seen import complaining_client, is_uncaught_failure
+from zactor.sim.shrink import is_same_failure
 from zactor.sim.world import Log, Simulation
 from zactor.topology.model import Topology
 from zactor.topology.trials import Fault
@@ -64,6 +65,8 @@ def counting_run(
     is_of_clients = complaining_client(result.rule, result.because) is not None
     settles = () if plan.stops_clients else trial.settles
     may_rely = is_of_clients or result.rule in (*_users_judges(topology), *settles)
+    if not may_rely and runner.workload_kind(topology).last_client:  # its requests may need the work of the others
+        may_rely = is_same_failure(run(replace(plan, faults=(), for_ns=0)), result)
     if not (may_rely or any(run(each).rule == result.rule for each in _with_only_a_bad_start(plan))):
         return failed
     for calm in _with_calm_start(plan) if has_calm_start else (plan,):

@@ -209,11 +209,9 @@ class _ShortRuns:
         if not self._is_failure(result):
             self._note_unconfirmed(short)
             return None
-        if plan.knobs.is_instant:
-            with ticking_clocks():
-                if not is_same_failure(self._run(plan), result):
-                    self.lack = "an actor needs time to pass between two of its turns"
-                    return None
+        if plan.knobs.is_instant and self._needs_standing_clocks(plan, result):
+            self.lack = "an actor needs time to pass between two of its turns"
+            return None
         trial = self._trial
         if plan.stops_clients and result.rule in trial.settles and not trial.settles_at_rest:
             self._light.stops_clients = False
@@ -231,6 +229,13 @@ class _ShortRuns:
             self._vain_checks[result.rule] += 1
             self._doubt(plan, result, NEEDS_LONG_RUN)
         return failed
+
+    def _needs_standing_clocks(self, plan: SeedPlan, result: SeedResult) -> bool:
+        for keeps_lead in (False, True):
+            with ticking_clocks(keeps_lead=keeps_lead):
+                if is_same_failure(self._run(plan), result):
+                    return False
+        return True
 
     def _note_unconfirmed(self, short: ShortRun) -> None:
         """Learn from a violation that an ordinary run does not show."""
