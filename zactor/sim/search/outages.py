@@ -25,7 +25,8 @@ ANSWER_DELAY_NS = 150 * MILLISECOND_NS
 def draw_outage(topology: Topology, long_plan: SeedPlan, number: int) -> SeedPlan | None:
     """Draw the run `number` of a seed as an outage. Return None if the trial allows no such fault."""
     trial = runner.trial_of(topology)
-    targets = targets_of(runner.as_drawn(topology, long_plan.replicas, long_plan.sharding), trial)
+    drawn = runner.as_drawn(topology, long_plan.replicas, long_plan.sharding)
+    targets = targets_of(drawn, trial)
     kinds = [kind for kind in KINDS if kind in targets.kinds]
     if not kinds or trial.for_ns <= swarm.FIRST_NS:
         return None
@@ -36,9 +37,10 @@ def draw_outage(topology: Topology, long_plan: SeedPlan, number: int) -> SeedPla
     at_ns = swarm.FIRST_NS + span_ns * rng.between(1, 15) // 100
     fault = swarm.draw_fault(rng, rng.pick(kinds), at_ns, targets.nodes, targets.spared, clocks)
     fault = replace(fault, for_ns=span_ns * rng.between(75, 85) // 100)
-    others = tuple(name for name in (*targets.nodes, *targets.spared) if name not in fault.nodes)
-    if fault.others and others and rng.percent(60):  # the clients reach both sides
-        fault = replace(fault, others=others, one_way=False)
+    if fault.others:
+        processes = [[each.name for each in process.instances] for process in drawn.processes]
+        others = tuple(name for names in processes if set(names).isdisjoint(fault.nodes) for name in names)
+        fault = replace(fault, others=others if others and rng.percent(60) else ("*",))  # `*` has the clients, too
     count = swarm.fewest_clients(trial)
     faults = (*slow_answers(targets, count, ANSWER_DELAY_NS, at_ns, trial.for_ns), fault)
     if trial.steady:
