@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.debug.planted import DELAY_NS, DELAY_S, Plan, PlantedRun, Work, Worker
-from zactor import Actor, Message, method, on
+from zactor import Actor, Later, Message, method, on
 from zactor.cli.commands.trace import trace
 from zactor.debug.request.listing import kinds_of, requests_in
 from zactor.debug.request.reading import read_request
@@ -178,6 +178,7 @@ def test_the_path_follows_places_batches_and_streams(tmp_path, process):
 
     found = [culprit(run.read(number)) for number in numbers]
     assert found == [("mailbox", "a", "single"), ("mailbox", "a", None), ("sleep", "b", "produce")]
+    assert [each.answer for each in run.read(numbers[-1]).messages] == ["3", "a stream of 2 items"]
 
 
 @pytest.mark.parametrize("hosts", [{}, {"q": "far"}])
@@ -296,3 +297,49 @@ def test_an_ask_that_a_blocked_process_has_not_read_names_the_blocking_handler(t
     part = run.read(number, run.traces(is_trial=True)).reasons[0].part
 
     assert (part.sort, part.message.id) == ("mailbox", blocker)
+
+
+class Moved(Actor):
+    @on
+    def work(self, message: Work) -> int:
+        return 7
+
+
+def test_a_request_keeps_the_line_that_its_handler_had_before_a_deploy(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    number = run.work(Plan("a", "code"))
+    (tmp_path / "new").mkdir()
+    PlantedRun(tmp_path / "new", {"a": "p"}, Moved)
+    (tmp_path / "new" / "p.1.rec").rename(tmp_path / "p.2.rec")
+
+    request = run.read(number)
+
+    assert run.traces().contents.place("a", Work.wire).startswith("test_delays.py:")
+    assert request.subject.place == request.reasons[0].part.message.place
+    assert request.subject.place.startswith("planted.py:")
+
+
+class Silent(Actor):
+    @on(interleave=True)
+    async def item(self, message: Item) -> Later[None]:
+        await self.disk.append("log", b"x")
+        self.disk.commit(1)
+        self.never = self.later()
+        return self.never
+
+    @method
+    async def submit(self) -> None:
+        await self.ask(self._cell.kernel.ref("b"), Item(), 0.95 * DELAY_S)
+
+
+class SilentPeer(Silent):
+    @staticmethod
+    def _machine_of_member_parts(_settings):
+        return object
+
+
+@pytest.mark.parametrize(("kind", "sort"), [(SilentPeer, "sync"), (Silent, "unknown")])
+def test_an_unanswered_message_is_put_down_to_a_sync_only_at_a_peer_with_a_state_machine(tmp_path, kind, sort):
+    run = PlantedRun(tmp_path, {"a": "p", "b": "q"}, kind)
+
+    assert culprit(run.read(run.ask("a", Silent.submit())))[:2] == (sort, "b")

@@ -91,6 +91,11 @@ class RecordedTimes:
                 self._lives.setdefault(recording.head[HEAD_PROCESS], []).append(life)
         self.first_ns = functools.cache(first_turn_ns)
         self._unrecorded = functools.cache(_unrecorded_end)
+        self._is_damaged = functools.cache(lambda path: EntrySearch(path).is_damaged())
+
+    def is_damaged(self, process: str) -> bool:
+        """Return whether a recording of a process is damaged, so that it may lack any message."""
+        return any(self._is_damaged(life.path) for life in self._lives.get(process, ()))
 
     def has_broken_off(self, process: str, at_ns: int) -> bool:
         """Return whether a process still ran at a time, but its recording had stopped, or was cut before that time."""

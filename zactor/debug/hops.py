@@ -116,6 +116,8 @@ class Hop(msgspec.Struct):
     """Whether the message may still be handled, since its run goes on, or a simulation has simply ended."""
     is_uncovered: bool = False
     """Whether the target's recordings do not reach back to the message."""
+    is_stream: bool = False
+    """Whether the message asks for a stream. Its recorded answer is then the number of items."""
 
     def explain_error(self) -> None:
         """Mark an error that is no failure: a routine one becomes a remark, and a `Refused` is a refusal."""
@@ -265,6 +267,7 @@ def _take_row(hops: dict[int, Hop], row: list[Any], target: str) -> Hop:
             chain = named(AskRow, ask).chain
             hop.is_kept = _is_told(chain[:-1])  # a row's chain ends with the asker, which a letter's chain lacks
             hop.place = place_in(chain)
+            hop.is_stream = named(AskRow, ask).is_stream is True
     return hop
 
 
@@ -291,6 +294,7 @@ def _take_letter(hops: dict[int, Hop], frame: Frame, letter: Letter, receiver: s
                 hop.is_ask = True
                 hop.is_kept = _is_told(letter.ask.chain)
                 hop.place = place_in(letter.ask.chain)
+                hop.is_stream = letter.ask.is_stream
             if receiver:
                 hop.came = True
                 hop.process = receiver
@@ -379,6 +383,7 @@ def _merge(hop: Hop, attempts: list[Hop], causes: Container[int]) -> None:
     hop.tries = attempts
     hop.body = first.body
     hop.mark = first.mark
+    hop.is_stream = first.is_stream
     hop.sent_ns = first.sent_ns
     hop.came = handled.came
     hop.process = handled.process

@@ -287,6 +287,10 @@ class _RememberingTraces(Traces):
 
     _last: tuple[int, dict[int, Hop], list[tuple[Hop, list[Hop]]]] | None = None
 
+    def hops_of(self, numbers: set[int]) -> dict[int, Hop]:
+        self._last = None  # `places` and `known_as` will no longer be those of that tree
+        return super().hops_of(numbers)
+
     def tree(self, root: int, number: int = 0) -> dict[int, Hop]:
         if self._last is not None:
             last_root, hops, branches = self._last

@@ -28,7 +28,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.debug.blame import batch_size, is_in_hook
-from zactor.debug.coverage import RecordedTimes
+from zactor.debug.coverage import LAST_RECORDS, RecordedTimes
 from zactor.debug.formatting import CARRIERS, Contents, error_in, short_name
 from zactor.debug.hops import (
     Hop,
@@ -54,7 +54,7 @@ from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
 from zactor.recording.entities import HANDLED, HandledRow
-from zactor.recording.fields import named
+from zactor.recording.fields import TurnStart, named
 from zactor.recording.file import (
     ACTOR,
     HEAD,
@@ -66,6 +66,7 @@ from zactor.recording.file import (
     INPUT_TAG,
     INPUT_VALUES,
     KIND,
+    MAIL,
     OLDEST_FORMAT,
     RECEIVED,
     SENT,
@@ -181,6 +182,17 @@ class Traces:
                 with contextlib.suppress(msgspec.MsgspecError):  # with a damaged head, fields are shown without names
                     contents.add(msgspec.convert(entry[HEAD_ABOUT], RecordingFacts))
         return contents
+
+    @functools.cached_property
+    def simulated_until_ns(self) -> int:
+        """The true time of a simulation's last turn in any process. Whatever is still open lasts until then."""
+        assert self.trial is not None
+        times = [0]
+        for file in self._files():
+            for _, entry in file.after(file.before(file.end(), LAST_RECORDS)):
+                if entry[KIND] in (MAIL, SETTLED, INPUT) and entry[TURN]:
+                    times.append(self.trial.true_ns(file.head[HEAD_PROCESS], TurnStart(*entry[TURN]).now_ns))
+        return self.trial.wall_ns + max(times)
 
     def root_of(self, number: int) -> int | None:
         """Return the root of the message with the id `number`, or None if no recording or log has that message."""
@@ -337,7 +349,9 @@ class Traces:
                     return hops
             is_newest = file.head[HEAD_INCARNATION] == self.times.last_incarnation(process)
             for hop, has_ended in follow(file, list(arrivals.values()), clock):
-                if not has_ended:
+                if not has_ended and self.times.is_damaged(process):
+                    hop.remark = f"not known: the recording of {process} is damaged"
+                elif not has_ended:
                     hop.remark = "it waited long in a mailbox, and was not followed further"
                 elif self.is_running and is_newest:
                     hop.remark = "not handled so far: it has reached the mailbox"
@@ -440,6 +454,9 @@ class Traces:
         elif hop.id in self._in_flight.get(process, ()):
             hop.remark = "in flight when the run ended"
             hop.is_under_way = True
+        elif self.times.is_damaged(process):
+            hop.remark = f"not known: the recording of {process} is damaged"
+            hop.is_uncovered = True
         else:
             hop.lost = "it was not seen to arrive"
 

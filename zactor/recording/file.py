@@ -116,6 +116,9 @@ HEAD_BYTES = 1 << 20
 ENDED_BYTES = 128
 """The room at the end of each segment for the entry `ENDED`, which is needed when no further segment can be had."""
 
+HOLE_BYTES_MAX = 64 << 10
+"""How far a search looks for records behind zeros. A longer stretch of zeros counts as the end of its segment."""
+
 PREPARE_BYTES = 256 << 10
 """How much of a segment is pre-faulted at a time."""
 
@@ -630,7 +633,7 @@ class _Reader:
 
 class EntrySearch:
     """Finds entries by searching a file's bytes, and decodes only the matching records. So long recordings are
-    cheap.
+    cheap. Damaged records are skipped.
 
     The place of a record is the index of its segment and its index in that segment. Raises the same as `read`.
     """
@@ -695,11 +698,35 @@ class EntrySearch:
             if following > number and segment.ordinal != self._segments[following - 1].ordinal + 1:
                 yield (following, -1), None
             for index in range(first if following == number else 0, len(starts)):
-                is_sound = _is_record(self._content, segment.ordinal, starts[index], segment.end)
-                yield (following, index), [entry for _, entry in self._read(following, index)] if is_sound else None
-            end = self._end_of(following, -1) if starts else segment.end
-            if self._content[end : end + len(END)].strip(b"\0"):
+                yield (following, index), [entry for _, entry in self._read(following, index)] or None
+            if self._breaks_off(following):
                 yield (following, len(starts)), None
+
+    def is_damaged(self) -> bool:
+        """Return whether any record is damaged or out of reach. This checks the whole file."""
+        return self.has_hole() or not all(
+            _is_record(self._content, segment.ordinal, at, segment.end)
+            for number, segment in enumerate(self._segments)
+            for at in self._records_of(number)
+        )
+
+    def has_hole(self) -> bool:
+        """Return whether damage hides the rest of a segment."""
+        return any(map(self._breaks_off, range(len(self._segments))))
+
+    def _breaks_off(self, number: int) -> bool:
+        """Return whether the records of a segment end at damage. Zeros are damage if a record follows them."""
+        content = self._content
+        segment = self._segments[number]
+        end = self._end_of(number, -1) if self._records_of(number) else segment.offset + _START.size
+        if content[end : end + len(END)].strip(b"\0"):
+            return True
+        near = _RECORD.finditer(content, end, min(end + HOLE_BYTES_MAX, segment.end))
+        if not any(_is_record(content, segment.ordinal, found.start(), segment.end) for found in near):
+            return False
+        with contextlib.suppress(OSError):
+            return not is_being_written(self.path)  # else the recorder has overtaken the reading
+        return False
 
     def after_damage(self, first: tuple[int, int], last: tuple[int, int]) -> tuple[int, int]:
         """Return the earliest place from `first` on, from which all records before `last` match their checksums."""
@@ -754,8 +781,10 @@ class EntrySearch:
 
     def _read(self, number: int, index: int) -> Iterator[tuple[tuple[int, int], Payload]]:
         start = self._records_of(number)[index]
+        segment = self._segments[number]
+        if not _is_record(self._content, segment.ordinal, start, segment.end):
+            return  # a damaged record may still decode, to wrong values
         payload = self._content[start + HEADER.size : self._end_of(number, index)]
-        # a trace skips a damaged record; `zactor replay` reports the damage
         with contextlib.suppress(msgspec.MsgspecError):
             for entry in decode_entries(payload):
                 yield (number, index), entry

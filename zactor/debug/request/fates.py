@@ -6,9 +6,10 @@ from zactor.debug.blame import ROUTINE_ERRORS, is_refusal
 from zactor.debug.formatting import short_name
 from zactor.debug.hops import Hop, encoded_body, wall_ns_of
 from zactor.debug.request.model import Fate, TracedMessage
-from zactor.debug.request.processes import ROUNDING_NS, Located, ProcessEnd, RequestProcesses
+from zactor.debug.request.processes import ROUNDING_NS, Located, ProcessEnd, RequestProcesses, handler_place
 from zactor.debug.request.turns import SeenAnswer, SeenWait
 from zactor.errors import ActorFailed, AskCancelled, AskTimeout, DeadlineExceeded, NotBegun
+from zactor.values.phrases import counted
 
 CANCELLATIONS = (AskCancelled.wire, NotBegun.wire)
 TIMEOUTS = (AskTimeout.wire, DeadlineExceeded.wire)
@@ -39,13 +40,20 @@ def traced_message(processes: RequestProcesses, hop: Hop, depth: int) -> TracedM
     if answer is not None and answer.error is None and not hop.is_kept:
         kind = got.message.kind if got else hop.wire
         traced.answer = contents.answer(kind, encoded_body(answer.body), (hop.target, hop.sender), is_error=False)
+        if traced.answer.isdigit() and _is_stream(hop, sent):
+            traced.answer = f"a stream of {counted(int(traced.answer), 'item')}"
     traced.error = answer.error[0] if answer and answer.error else hop.error
-    traced.place = contents.place(got.message.target if got else hop.target, hop.wire)
+    traced.place = handler_place(contents, got.message) if got else contents.place(hop.target, hop.wire)
     traced.is_inner = contents.is_inner(hop.sender, hop.target, hop.wire)
     traced.start_ns = _start_ns(processes, hop, sent, got)
     if traced.start_ns is not None and (end_ns := _end_ns(got, wait, given, end)) is not None:
         traced.end_ns = max(traced.start_ns, end_ns)
     return traced
+
+
+def _is_stream(hop: Hop, sent: Located | None) -> bool:
+    """Return whether a message asked for a stream. Within a process, only its reader's wait for items may show that."""
+    return hop.is_stream or (sent is not None and hop.id in sent.turns.streams)
 
 
 def _is_running(got: Located) -> bool:

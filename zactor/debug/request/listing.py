@@ -1,6 +1,6 @@
 """Lists the requests of a run with their times and outcomes, from the scans of its recordings.
 
-A run may have millions of messages, so no entry is decoded here. If an asker is recorded, its view counts, since only
+A run may have millions of messages, so only `_settle` decodes any. If an asker is recorded, its view counts, since only
 that has the way back, and the asks that never arrived. Otherwise the receiver's view counts.
 """
 
@@ -20,15 +20,15 @@ from zactor.debug.envelopes import form_of
 from zactor.debug.formatting import error_in, short_name, unwrap, wire_of
 from zactor.debug.plain import decoded
 from zactor.debug.request.fates import CANCELLATIONS
-from zactor.debug.request.model import ListedRequest, RequestKind
+from zactor.debug.request.model import BAD_FATES, Fate, ListedRequest, RequestKind
 from zactor.debug.request.processes import ends_of
-from zactor.debug.request.reading import running_at_end
+from zactor.debug.request.reading import read_fates, running_at_end
 from zactor.debug.runlog import own_events
 from zactor.debug.trace import Traces
 from zactor.debug.where import WhereCondition
 from zactor.errors import UserError
 from zactor.message import BUILT_IN, SEQUENCE_BITS, parse_id
-from zactor.recording.file import OLDEST_FORMAT
+from zactor.recording.file import OLDEST_FORMAT, EntrySearch
 from zactor.recording.scan import (
     ANSWER,
     ASK,
@@ -45,6 +45,12 @@ from zactor.recording.scan import (
 
 OVERDUE_NS = 10**9
 """A request that has had no answer for so long counts for `failed_ones`. A younger one is merely in flight."""
+
+SETTLED_MAX = 500
+"""Of so many asks that a simulation has left open, the fates are read. Earlier ones are listed as unanswered."""
+
+_OUTCOMES: dict[Fate, Any] = {"answered": "ok", "handled": "ok", "refused": "refused", "cancelled": "cancelled"}
+_OUTCOMES |= dict.fromkeys(BAD_FATES, "failed")
 
 _SENDER_OFFSET = 6 * 8
 """In a row of `MESSAGE`, the sender follows six fields of eight bytes."""
@@ -87,7 +93,10 @@ def requests_in(
         _add_effects(_timed(traces, scans), told, failed)
     found = [each for each in found if each.id in told or each.id not in asked]
     found += [each for each in asked.values() if each.id not in told]
-    return sorted(found, key=lambda request: request.start_ns)
+    found.sort(key=lambda request: request.start_ns)
+    if traces.trial is not None:
+        _settle(traces, [each for each in found if each.outcome == "unanswered" and each.id not in told][-SETTLED_MAX:])
+    return found
 
 
 def kinds_of(requests: Iterable[ListedRequest]) -> list[RequestKind]:
@@ -113,6 +122,16 @@ def failed_ones(requests: list[ListedRequest]) -> list[ListedRequest]:
         lambda each: each.outcome == "refused",
     ]
     return next(filter(None, (list(filter(test, requests)) for test in tests)), [])
+
+
+def _settle(traces: Traces, requests: list[ListedRequest]) -> None:
+    """Give open asks the ends that their traces have. A simulated client may end before its receiver answers."""
+    fates = read_fates(traces, {each.id for each in requests}) if requests else {}
+    for request in requests:
+        if (message := fates.get((request.id, request.node))) is not None:
+            request.outcome = _OUTCOMES.get(message.fate, "unanswered")
+            if message.start_ns is not None and message.end_ns is not None:
+                request.span_ns = message.end_ns - message.start_ns
 
 
 def _logged_failures(traces: Traces) -> tuple[set[int], set[int]]:
@@ -257,6 +276,18 @@ class _TimedScan:
                 return {each.id for each in running.messages}
         return set()
 
+    @functools.cached_property
+    def _is_damaged(self) -> bool:
+        if self._is_running and self._traces.trial is None:  # a ring in use may only seem damaged
+            return False
+        return bool(self._scan.damaged) or EntrySearch(self._scan.path).has_hole()
+
+    def _open_until_ns(self, offset_ns: int) -> int:
+        """Return the reading of the process's clock up to which a message without an end has lasted."""
+        if self._is_running and self._traces.trial is not None:
+            return self._traces.simulated_until_ns - offset_ns
+        return self._last_ns
+
     def listed(self, row: _Row, name: str) -> ListedRequest | None:
         """Return a message as a request, or None if it was only redirected or taken back."""
         if not self._has_ends:
@@ -283,12 +314,14 @@ class _TimedScan:
                 outcome = "refused" if is_refusal(error) else "failed"
         elif flags & LOST:
             outcome = "failed"
+        elif (number in self._open or not handled_ns or flags & ASK) and self._is_damaged:
+            outcome = "unanswered"  # its end may be in a damaged record
         elif number in self._open or not handled_ns or number in self._running:
             outcome = "unanswered" if self._is_running else "failed"
-            end_ns = self._last_ns
+            end_ns = self._open_until_ns(offset_ns)
         elif flags & ASK and flags & FAR:  # it was cancelled at its deadline, or a `Later` has it
             outcome = "failed" if number in self._returned else "unanswered"
             if outcome == "unanswered" and self._scan.head.format != OLDEST_FORMAT:
-                end_ns = self._last_ns
+                end_ns = self._open_until_ns(offset_ns)
         node = self._scan.names[target]
         return ListedRequest(number, name, node, start_ns + offset_ns, max(0, end_ns - start_ns), outcome)

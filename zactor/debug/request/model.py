@@ -27,7 +27,7 @@ Fate: TypeAlias = Literal[
 ]
 """How a message has ended. A tell is `handled` where an ask is `answered`. A redirection is an answer."""
 
-BAD_FATES = ("failed", "lost", "crashed")
+BAD_FATES: tuple[Fate, ...] = ("failed", "lost", "crashed")
 OPEN_FATES = ("waiting", "running")
 
 PartSort: TypeAlias = Literal[
@@ -158,7 +158,7 @@ class ListedRequest(msgspec.Struct, gc=False):
     node: str
     start_ns: int
     span_ns: int
-    outcome: Literal["ok", "refused", "failed", "unanswered"]
+    outcome: Literal["ok", "refused", "failed", "cancelled", "unanswered"]
     has_failure: bool = False
     """Whether a handler has failed for this request, even if a further attempt succeeded."""
 

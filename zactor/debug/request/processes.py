@@ -66,11 +66,17 @@ class ProcessPause(NamedTuple):
     is_in_turn: bool
 
 
+def handler_place(contents: Contents, message: SeenMessage) -> str:
+    """Return the place that a message's handler had at the time. A later incarnation may have run other code."""
+    own = message.seen_by.contents.place(message.target, message.kind) if message.seen_by else ""
+    return own or contents.place(message.target, message.kind)
+
+
 def named_message(contents: Contents, message: SeenMessage) -> NamedMessage:
     """Return a message's text and the place of its handler."""
     text = contents.text(message.kind, encoded_body(message.body), (message.target, message.sender))
     name = text.partition("(")[0] or short_name(message.kind)
-    place = contents.place(message.target, message.kind)
+    place = handler_place(contents, message)
     node = message.entity or message.target
     is_batched = message.batch is not None and bool(place)
     return NamedMessage(message.id, name, text, message.sender, node, place, message.cause, message.root, is_batched)
@@ -255,7 +261,7 @@ class RequestProcesses:
         if found is None and is_newest and self.traces.is_running:
             found = ProcessEnd(time.time_ns(), is_running=True)
         elif found is None and is_newest and self.traces.trial is not None:
-            found = ProcessEnd(max(each.now_ns for each in (turns, *self.read.values())), is_running=True)
+            found = ProcessEnd(self.traces.simulated_until_ns, is_running=True)
         if found is None:
             return None if turns.running is not None else ProcessEnd(turns.now_ns)
         if (found.crash or found.is_running) and self.traces.trial is None and not turns.file.has_end_mark():

@@ -10,16 +10,17 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable
-from functools import partial
+from contextlib import suppress
+from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 import msgspec
 
-from zactor.debug.formatting import error_in
+from zactor.debug.formatting import Contents, error_in
 from zactor.debug.hops import letters_of, whole_mailbox
 from zactor.debug.plain import decoded
 from zactor.kernel.addresses import place_in
-from zactor.kernel.formats.timeline import BATCHED, BEGUN, FINISHED, HOLDING, IN_HANDLER, QUEUED, SYNC
+from zactor.kernel.formats.timeline import BATCHED, BEGUN, FINISHED, HOLDING, IN_HANDLER, ITEMS, QUEUED, SYNC
 from zactor.kernel.formats.wire import ACCEPTANCE, targets_of
 from zactor.message import SEQUENCE_BITS, Opaque
 from zactor.recording import file as entries
@@ -28,12 +29,28 @@ from zactor.recording.extract import TIMER_FIELDS
 from zactor.recording.fields import AskRow, MailRow, RoutedRow, TimerRow, TurnStart, named
 from zactor.recording.file import EntrySearch
 from zactor.recording.mailbox import DROPS_BACK, RecordedMailbox
+from zactor.recording.scan import RecordingFacts
 
 RECORDS_MAX = 200_000
 """The most records that are decoded of one recording. That takes some seconds."""
 
 ASK, TIMER, UNNAMED = range(-3, 0)
 """The sorts of waits that have no `WAITING` entry. The others are in `zactor/kernel/formats/timeline.py`."""
+
+
+class RecordedCode:
+    """The handlers of one incarnation of a process, which are read from its recording's head when first needed."""
+
+    def __init__(self, about: Any) -> None:
+        self._about = about
+
+    @cached_property
+    def contents(self) -> Contents:
+        """The handlers and layouts of this head alone."""
+        contents = Contents()
+        with suppress(msgspec.MsgspecError):
+            contents.add(msgspec.convert(self._about, RecordingFacts))
+        return contents
 
 
 class TimedTurn(msgspec.Struct, eq=False):
@@ -78,6 +95,7 @@ class SeenMessage(msgspec.Struct, eq=False):
     is_queued: bool = False
     batch: SeenMessage | None = None  # the first message of its batch, in whose name the handler runs
     entity: str = ""
+    seen_by: RecordedCode | None = None
 
     @property
     def owner(self) -> int:
@@ -143,6 +161,7 @@ class ProcessTurns:
         self.holders: defaultdict[str, list[SeenMessage]] = defaultdict(list)  # by actor; `on_start` has the id 0
         self.suspended: defaultdict[str, list[SeenMessage]] = defaultdict(list)
         self.visits: defaultdict[str, list[tuple[TimedTurn, SeenMessage]]] = defaultdict(list)  # by entity
+        self.streams: set[int] = set()  # the asks whose items a handler has waited for
         self.boots: set[TimedTurn] = set()
         self.spans: list[BusySpan] = []
         self.stalls: list[tuple[int, int]] = []
@@ -163,6 +182,7 @@ class ProcessTurns:
         self._commits: defaultdict[str, list[TimedTurn]] = defaultdict(list)
         self._syncs: list[SeenWait] = []
         self._hosts: dict[str, str] = {}
+        self._code = RecordedCode(file.head[entries.HEAD_ABOUT])
 
     def read_while(self, is_wanted: Callable[[], object]) -> None:
         """Read on while a condition holds, and then to the end of that pass."""
@@ -344,7 +364,7 @@ class ProcessTurns:
                     message.is_abandoned = True
 
     def _timer(self, turn: TimedTurn, actor: str, row: TimerRow) -> None:
-        message = SeenMessage(row.id, row.cause, row.root, row.wire, row.body, actor, turn.actor)
+        message = SeenMessage(row.id, row.cause, row.root, row.wire, row.body, actor, turn.actor, seen_by=self._code)
         cause = self.got.get((row.cause, turn.actor))
         own = [cause.began, *(wait.settled for wait in self.waits_of[cause.id])] if cause else []
         setters = [each for each in own if each and each.sets_timer and each is not turn]
@@ -419,7 +439,7 @@ class ProcessTurns:
     def _message_in(self, target: str, fields: list[Any]) -> SeenMessage:
         row = named(MailRow, fields)
         kind, body = row.body if row.wire == Opaque.wire and isinstance(row.body, list) else (row.wire, row.body)
-        message = SeenMessage(row.id, row.cause, row.root, kind, body, row.sender or "", target)
+        message = SeenMessage(row.id, row.cause, row.root, kind, body, row.sender or "", target, seen_by=self._code)
         if row.ask:
             ask = named(AskRow, row.ask)
             message.is_ask = True
@@ -452,6 +472,8 @@ class ProcessTurns:
         self.waits[token] = wait
         if wait.sort == SYNC:
             self._syncs.append(wait)
+        elif wait.sort == ITEMS:
+            self.streams.add(wait.detail)
         self.waits_of[wait.owner].append(wait)
 
     def _frame(self, entry: list[Any]) -> None:
@@ -474,6 +496,7 @@ class ProcessTurns:
                     ends = frame.names[letter.sender], target, peer
                     message = SeenMessage(letter.id, letter.cause, letter.root, name, letter.body, *ends, letter.hlc)
                     message.frame_ns = self.now_ns
+                    message.seen_by = self._code
                     if letter.ask is not None:
                         message.is_ask = True
                         message.is_job = bool(letter.ask.flags & ACCEPTANCE)
