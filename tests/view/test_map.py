@@ -168,13 +168,13 @@ def test_a_flooded_node_looks_so(browser, tmp_path):
         expect(page.locator(".card.stuck[data-key=far]")).to_contain_text(re.compile(r"\d,\d{3} waiting"))
 
 
-@pytest.mark.parametrize(("reason", "second", "count"), [("stopped", 0, 3), ("stopped", 2, 0), ("full", 0, 0)])
+@pytest.mark.parametrize(("reason", "second", "count"), [("stopped", 0, 3), ("stopped", 2, 0), ("full", 0, 1)])
 def test_a_message_counts_for_its_mailbox_until_it_is_dropped(browser, tmp_path, reason, second, count):
     run = logged(tmp_path, ("info", "far", "dead_letters", {"reason": reason, "sender": "source", "target": "far"}))
     messages = run.messages
     to_far = messages.target == messages.names.index("far")
     messages.handled[to_far] = 0
-    messages.flags[to_far] |= LOST
+    messages.flags[to_far.nonzero()[0][1:]] |= LOST  # a turn was offered the first one
     run.lines[0].fields["id"] = format_id(int(messages.id[to_far].max()))
     with map_of(browser, run, run.last_ns + 1000 + second * 10**9) as page:
         node(page, "far").click()

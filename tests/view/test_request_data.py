@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from tests.debug.planted import Plan, PlantedRun
 from tests.view.runs import Go, record
 from tests.view.test_readers import ALWAYS
 from zactor.debug.formatting import short_name
@@ -13,6 +14,7 @@ from zactor.debug.request import excerpts
 from zactor.debug.request.listing import requests_in
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
+from zactor.message import format_id
 from zactor.recording.scan import MESSAGE, MessageRow
 from zactor.view import requests
 from zactor.view.parts import Parts
@@ -104,3 +106,15 @@ def test_a_run_without_recordings_is_not_called_damaged(tmp_path):
     listing = part(RunFolder(tmp_path), "requests")
 
     assert (listing["count"], listing["problem"]) == (0, "")
+
+
+def test_a_counted_row_shows_only_what_its_messages_share(tmp_path):
+    nodes = [f"clerk{index}" for index in range(10)]
+    planted = PlantedRun(tmp_path, dict.fromkeys(["a", *nodes], "p"))
+    number = planted.work(Plan("a", calls=tuple(map(Plan, nodes))))
+
+    rows = part(RunFolder(tmp_path), f"request/{format_id(number)}")["rows"]
+
+    (row,) = (each for each in rows if each["times"] > 1)
+    assert (row["text"], row["node"], row["answer"]) == ("Work(...)", "clerk*", "7")
+    assert all(each["node"] in each["text"] for each in row["folded"])

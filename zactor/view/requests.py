@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from zactor.debug.request import sentences
-from zactor.debug.request.folding import folded, span_of
+from zactor.debug.request.folding import folded, shared_answer, shared_node, shared_text, span_of
 from zactor.debug.request.listing import requests_in
 from zactor.debug.request.model import (
     BAD_FATES,
@@ -99,7 +99,8 @@ class PageRequests:
     def _listed(self) -> list[ListedRequest]:
         since_ns, until_ns = self._span
         try:
-            found = requests_in(self._traces, scans=self._run.excerpts) if self._traces else []
+            with self._lock:
+                found = requests_in(self._traces, scans=self._run.excerpts) if self._traces else []
         except (UserError, *DAMAGE) as problem:
             self._problem = f"The requests cannot be listed. A recording may be damaged: {problem!r}"
             return []
@@ -172,11 +173,13 @@ class _PageWaterfall:
         message = row.message
         hop = message.hop
         span_ns = span_of(row)
+        answer = shared_answer(row)
         note = "" if message is self._request.subject else sentences.note_of(message)  # the outcome has that note
         return {
             "link": ([format_id(each.id) for each in (hop, *reversed(hop.tries))], hop.target),
-            "text": sentences.message_text(hop, self._traces.contents, TEXT_LENGTH_MAX),
-            "answer": "" if message.answer in (None, "null") else cut_after(str(message.answer), TEXT_LENGTH_MAX),
+            "node": shared_node(row),
+            "text": shared_text(row, sentences.message_text(hop, self._traces.contents, TEXT_LENGTH_MAX)),
+            "answer": "" if answer in (None, "null") else cut_after(str(answer), TEXT_LENGTH_MAX),
             "note": cut_after(note, 2 * TEXT_LENGTH_MAX),
             "isBad": message.fate in BAD_FATES,
             "depth": row.depth,

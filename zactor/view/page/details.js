@@ -1,6 +1,6 @@
 // The details of the selected message, log line or node.
 
-import { lineRow, list, messageRow, way } from "./rows.js";
+import { item, lineRow, list, messageRow, way } from "./rows.js";
 import { ASK, FAR, NO_CAUSE, TIMER } from "./run.js";
 import { errorIn, states } from "./states.js";
 import { brief, copyButton, duration, fill, h, number, own, quoted } from "./text.js";
@@ -140,17 +140,7 @@ function ofLine(run, line) {
 function ofNode(run, { node, state, spans, error, mailbox, rate, now }) {
   const isWarning = line => line.level === "warning" && !["printed", "process_restarting"].includes(line.event),
     warnings = run.lines.filter(line => run.nodes[line.lane] === node && isWarning(line));
-  const spanRow = span =>
-    h(
-      "li",
-      {},
-      h(
-        `button.row.${span.sort}`,
-        { onclick: () => change(including(span.at)) },
-        h("span.one", {}, span.text),
-        h("span.soft", {}, run.clock(span.at)),
-      ),
-    );
+  const spanRow = span => item(span.sort, { onclick: () => change(including(span.at)) }, span.text, span.at);
   return [
     h("h2", {}, own(node.name), " ", h("span.chip", {}, state)),
     error && h("p.banner", {}, own(error)),

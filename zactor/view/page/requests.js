@@ -7,8 +7,9 @@ import { showPath, waterfall } from "./waterfall.js";
 
 const PAGE = 50;
 const COLUMNS = { time: "Time", name: "Request", node: "Node", duration: "Duration", outcome: "Outcome" };
-const TONES = { ok: "", refused: "warning", "hid a failure": "warning", unanswered: "warning", failed: "error" };
-const badness = request => Object.keys(TONES).indexOf(request.outcome);
+const OUTCOMES = ["ok", "cancelled", "refused", "hid a failure", "unanswered", "failed"];
+const badness = request => OUTCOMES.indexOf(request.outcome);
+const tone = request => ({ ok: "", cancelled: "", failed: "error" })[request.outcome] ?? "warning";
 const sheet = $("request-sheet");
 
 let last = [],
@@ -124,7 +125,7 @@ function tableRow(request, longest) {
   const link = h("a.stop", { href: `#request=${request.id}`, "data-key": request.id }, own(request.name));
   const bar = h("i", { style: `width:${(55 * request.duration) / longest}%` });
   return h(
-    `tr.${TONES[request.outcome]}`,
+    `tr.${tone(request)}`,
     { onclick },
     h("td.time.soft", {}, page.run.clock(request.time, 3)),
     h("td", {}, link, content),
@@ -150,7 +151,7 @@ function plot(requests, longest) {
     if (!dots.has(cell) || badness(request) > badness(dots.get(cell).request)) dots.set(cell, { request, x, y });
   }
   const dot = ({ request, x, y }) =>
-    h(`i.${TONES[request.outcome]}`, {
+    h(`i.${tone(request)}`, {
       style: `left:${x}%;bottom:${y}%`,
       title: `${request.name}: ${request.took}, ${request.outcome}`,
       onclick: () => open(request),

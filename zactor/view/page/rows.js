@@ -16,7 +16,7 @@ const preview = fields =>
 
 export const way = row => [own(page.run.senderOf(row)), " → ", own(page.run.targetOf(row))];
 
-function item(tone, about, title, at, content) {
+export function item(tone, about, title, at, content) {
   return h(
     "li",
     {},

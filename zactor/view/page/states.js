@@ -35,8 +35,9 @@ export function rates({ count, sent, lanes, sender, target, nodes }, from, to) {
 }
 
 /**
- * Returns a function that gives the time until which a lost message has waited. Only the log has that time: its lines
+ * Returns a function that gives the time until which an unhandled message has waited. Only the log has it: its lines
  * name the last id that was dropped of a sender. For other reasons than these two, a message is dropped as it arrives.
+ * A stop also drops the messages that a turn was offered and did not take, and these lack the flag `LOST`.
  */
 function dropTimes(run) {
   const drops = run.lines
@@ -47,7 +48,8 @@ function dropTimes(run) {
   return row => {
     const own = byWay.get(`${run.senderOf(row)} ${run.targetOf(row)}`) ?? [],
       drop = own[bisect(own.length, index => own[index].id, run.id[row])];
-    return ["stopped", "expired"].includes(drop?.reason) ? drop.at : -Infinity;
+    if (run.flags[row] & LOST) return ["stopped", "expired"].includes(drop?.reason) ? drop.at : -Infinity;
+    return own.find(each => each.reason === "stopped" && each.id >= run.id[row])?.at ?? Infinity;
   };
 }
 
@@ -58,7 +60,7 @@ function waiting(run, at) {
   const emptied = nodes.map(node => node.spans.findLast(each => each.sort === "down" && each.at < at)?.at ?? -Infinity);
   for (let row = 0; row < count && sent[row] <= at; row++) {
     if (sent[row] + handled[row] <= at || !(sent[row] + came[row] <= at) || flags[row] & TIMER) continue;
-    if (flags[row] & LOST && droppedAt(row) <= at) continue;
+    if (isNaN(handled[row]) && droppedAt(row) <= at) continue;
     const lane = lanes[target[row]];
     if (handled[row] >= 0 || (nodes[lane].is_recorded && sent[row] > emptied[lane])) found[lane]++;
   }

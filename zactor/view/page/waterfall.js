@@ -83,7 +83,7 @@ function noteRow(row, text) {
 }
 
 function messageRow(request, row, fold) {
-  const [ids, target] = row.link;
+  const [ids] = row.link;
   const isCurrent = ids.includes(view.m) && rowOf(row.link) === page.row;
   const name = h(
     "button.stop.one",
@@ -97,7 +97,7 @@ function messageRow(request, row, fold) {
       `tr.${row.isBad ? "error" : ""}.${row.folded ? "" : "unfolded"}`,
       { onclick: follow(row.link), "data-id": ids[0], "aria-current": isCurrent, style: indent(row) },
       h("td", {}, h("div.label", {}, name, fold)),
-      h("td.node", { title: target }, own(target)),
+      h("td.node", { title: row.node }, own(row.node)),
       h("td.took", {}, row.took),
       h("td", {}, bar(request, row)),
     ),
