@@ -52,3 +52,14 @@ def test_damage_changes_no_message_and_invents_no_fate(tmp_path, capsys, harm):
         assert "failed" not in {each.outcome for each in requests_in(Traces([path]), "Item")}
         changed |= {row["fate"] for row, true in zip(found, whole, strict=True) if row["fate"] != true["fate"]}
     assert changed == {"unknown"}
+
+
+def test_a_recording_whose_heads_are_both_damaged_is_left_out(tmp_path, capsys):
+    path = record(tmp_path, Go(count=1), as_requests=True) / "q.1.rec"
+    path.write_bytes(path.read_bytes().replace(b"instances", b"instancez"))
+
+    trace("Go", run=str(tmp_path))
+
+    shown = capsys.readouterr()
+    assert "answered 1" in shown.out
+    assert "cannot read the list of recorded nodes" in shown.err

@@ -29,6 +29,7 @@ from zactor.recording.file import (
     STAMP,
     TURN,
     EntrySearch,
+    NothingRecorded,
     read,
     version_of,
 )
@@ -84,9 +85,15 @@ class RecordedTimes:
 
     def __init__(self, recordings: Iterable[Path]) -> None:
         self._lives: dict[str, list[_Life]] = {}
+        self._unreadable: set[str] = set()  # processes, as the names of their files have them
         for path in recordings:
-            with contextlib.suppress(UserError):  # the command that reads the recording reports the problem
+            try:
                 recording = read(path, head_only=True)
+            except NothingRecorded:
+                continue
+            except UserError:  # the command that reads the recording reports the problem
+                self._unreadable.add(path.stem.rpartition(".")[0])
+            else:
                 life = _Life(recording.head[HEAD_INCARNATION], recording.from_start, path)
                 self._lives.setdefault(recording.head[HEAD_PROCESS], []).append(life)
         self.first_ns = functools.cache(first_turn_ns)
@@ -95,6 +102,8 @@ class RecordedTimes:
 
     def is_damaged(self, process: str) -> bool:
         """Return whether a recording of a process is damaged, so that it may lack any message."""
+        if process.replace("/", ".") in self._unreadable:
+            return True
         return any(self._is_damaged(life.path) for life in self._lives.get(process, ()))
 
     def has_broken_off(self, process: str, at_ns: int) -> bool:

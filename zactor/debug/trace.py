@@ -76,6 +76,7 @@ from zactor.recording.file import (
     TURN,
     EntrySearch,
     NothingRecorded,
+    names_its_nodes,
     read,
 )
 from zactor.recording.firstfailure import is_first
@@ -95,14 +96,6 @@ A timer that sets itself again makes such a tree, since all its ticks and their 
 
 RUN_BITS = 16
 """A run of messages is recorded with its first id alone (`recording/rows.py`), and has fewer than 2 ** 16 messages."""
-
-
-def _names_its_nodes(head: list[Any]) -> bool:
-    """Return whether the head of a recording has its instances, which damage may have changed."""
-    try:
-        return all(isinstance(each["name"], str) for each in head[HEAD_ABOUT]["instances"])
-    except (LookupError, TypeError):
-        return False
 
 
 class Traces:
@@ -131,7 +124,7 @@ class Traces:
         for path in sorted(recordings):
             try:
                 head = read(path, head_only=True).head
-                if not _names_its_nodes(head):
+                if not names_its_nodes(head):
                     raise UserError(f"{path}: cannot read the list of recorded nodes")
                 self._heads.append((path, head))
             except NothingRecorded:

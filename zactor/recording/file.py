@@ -439,6 +439,14 @@ def version_of(head: Payload) -> str:
     return head[HEAD_VERSION] if len(head) > HEAD_VERSION else ""
 
 
+def names_its_nodes(head: list[Any]) -> bool:
+    """Return whether the head of a recording has its instances, which damage may have changed."""
+    try:
+        return all(isinstance(each["name"], str) for each in head[HEAD_ABOUT]["instances"])
+    except (LookupError, TypeError):
+        return False
+
+
 def read(path: Path, *, head_only: bool = False) -> Recording:
     """Read all readable entries of a recording, or only the head.
 
@@ -492,6 +500,8 @@ def _read(path: Path, content: bytes, starts: list[_Start], *, head_only: bool) 
     found = recording.head[HEAD_FORMAT]
     if found not in (OLDEST_FORMAT, FORMAT) and not any(place.first == 0 for place in recording.doubtful):
         raise _other_format(path, found, version_of(recording.head))
+    if head_only and recording.damage and not names_its_nodes(recording.head):
+        raise UserError(f"{path}: cannot read the list of recorded nodes ({recording.damage[0]})")
     return recording
 
 
