@@ -119,10 +119,7 @@ class LightRuns:
         cost = (result.events + START_EVENTS * len(sim.worlds)) * COST_PERCENT // 100
         self._cost += cost
         if isinstance(run, HealedRun) and run.events_before is not None:
-            healing_cost = (result.events - run.events_before) * COST_PERCENT // 100
-            self._healing_cost += healing_cost
-            if self._trial.strict:  # its further checks of progress must displace no run of the seed
-                cost -= healing_cost
+            self._healing_cost += (result.events - run.events_before) * COST_PERCENT // 100
         return ShortRun(plan, result, adversary.reached, cost, heals)
 
     def _fitted(self, tactics: Tactics, rng: IntegerRng, calm_ns: int, *, heals: bool) -> Tactics:
