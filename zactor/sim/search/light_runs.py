@@ -119,7 +119,11 @@ class LightRuns:
         cost = (result.events + START_EVENTS * len(sim.worlds)) * COST_PERCENT // 100
         self._cost += cost
         if isinstance(run, HealedRun) and run.events_before is not None:
-            self._healing_cost += (result.events - run.events_before) * COST_PERCENT // 100
+            healing_cost = (result.events - run.events_before) * COST_PERCENT // 100
+            self._healing_cost += healing_cost
+            if not (self._needs_healing or self._classes.judges):
+                # Only `strict` has made this run heal, and that key must not cost a seed its last runs.
+                cost = max(START_EVENTS, cost - healing_cost - tactics.closing_events)
         return ShortRun(plan, result, adversary.reached, cost, heals)
 
     def _fitted(self, tactics: Tactics, rng: IntegerRng, calm_ns: int, *, heals: bool) -> Tactics:
