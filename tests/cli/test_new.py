@@ -50,7 +50,7 @@ def test_in_a_fresh_checkout_it_installs_pytest_first_and_names_commands_that_ex
     assert capsys.readouterr().out.partition("try:\n")[2].splitlines()[0].endswith(" -m pip install pytest")
     monkeypatch.chdir("sums")
     lines = [line for line in Path("README.md").read_text().splitlines() if line.startswith("    ")]
-    assert [shutil.which(shlex.split(line)[0]) is not None for line in lines] == [True] * 6
+    assert [shutil.which(shlex.split(line)[0]) is not None for line in lines] == [True] * 7
 
 
 def test_it_names_the_uvicorn_that_the_gateway_needs() -> None:
