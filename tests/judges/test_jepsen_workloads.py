@@ -40,6 +40,7 @@ def judge(tmp_path, monkeypatch, capsys):
         ("acquire", "release; acquire", "acquire", ""),
         ("acquire; release", "release ! fail", "release", "--model lock"),
         ("acquire :ann", "release :ann", "release :bob", ""),
+        ("acquire [1 :ann]", "release [1 :ann]", "acquire [2 :bob]", "--model lock"),
         ("acquire [1 nil]", "acquire [2 nil]", "acquire [1 nil]", ""),
         ("write 1; cas [1 2]", "read > 2", "read > 1", ""),
         ("write 1; cas [1 2] ! fail", "cas [1 3]", "cas [2 3]", "--model cas"),
@@ -77,6 +78,7 @@ def test_a_workload_with_a_model_gets_its_verdict(judge, start, right, wrong, fl
         ("write 1; read > [1]", 3, "many values"),
         ("write 1; swap 2 ! fail", 3, "cannot translate for the model register"),
         ("cas 1", 1, "[expected new]"),
+        ("acquire [1 :ann]; acquire [2 :bob]", 1, "--model lock"),
         ("acquire > 17", 2, "its own value"),
         ("read [0 nil]; write 1", 3, "[key value]"),
         ("read [0 nil] > [1 1]", 2, "the same key"),
@@ -106,6 +108,13 @@ def test_without_times_the_order_of_the_file_shows_the_final_reads(judge, last, 
     text = edn(f"read > 0; add 1; read > 1; read > {last}").replace(":time", ":other")
 
     assert judge(text, "--level", "converges")[0] == code
+
+
+@pytest.mark.parametrize(("value", "code"), [(1, 0), (99, 3)])
+def test_a_named_reader_beside_numbered_writers_is_a_client(judge, value, code):
+    read = f"{{:type :invoke :process :reader :f :read}}\n{{:type :ok :process :reader :f :read :value {value}}}\n"
+
+    assert judge(edn("write 1") + read)[0] == code
 
 
 def test_tags_comments_and_other_processes_are_passed_over(judge):

@@ -54,7 +54,8 @@ def read_jepsen(text: str, name: str) -> HistoryFile:
 def _of_clients(entries: Iterator[tuple[int, Any]], name: str) -> Iterator[tuple[int, dict[str, Any]]]:
     """Yield the entries of clients. Jepsen numbers these, and gives names to the nemesis and to other processes.
 
-    A process with a name counts as a client if it calls a function that the clients call.
+    Those write only entries of the type "info". A process with a name counts as a client if it writes another type, or
+    calls a function that the clients call.
     """
     found = []
     for line, entry in entries:
@@ -62,8 +63,7 @@ def _of_clients(entries: Iterator[tuple[int, Any]], name: str) -> Iterator[tuple
             raise UserError(f"{name}:{line}: found {shortened(json.dumps(entry), 80)}; {_FORM}")
         if _word(entry.get("process")) != "nemesis":
             found.append((line, entry))
-    numbered = [entry for _, entry in found if not isinstance(entry.get("process"), str)]
-    sure = numbered or [entry for _, entry in found if _word(entry["type"]) != "info"]
+    sure = [entry for _, entry in found if not isinstance(entry.get("process"), str) or _word(entry["type"]) != "info"]
     functions = {_word(entry.get("f")) for entry in sure}
     clients = {str(entry.get("process")) for _, entry in found if _word(entry.get("f")) in functions}
     return ((line, entry) for line, entry in found if str(entry.get("process")) in clients)

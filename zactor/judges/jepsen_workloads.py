@@ -133,6 +133,9 @@ def _model_for(operations: Sequence[Operation]) -> str:
         raise WrongOperation(operations[0], f"is of Jepsen's workload queue, which allows any order; {fix}")
     if name == "counter" and not any(call.function == "read" and call.known for call in calls):
         raise WrongOperation(operations[0], "may be of a counter or of a set, since no read was answered; add --model")
+    if name == "lock" and (paired := [each for each in operations if _is_pair(each.call.arguments[0])]):
+        fix = "add --model lock if it is an owner, or move the key to the field `key`"
+        raise WrongOperation(paired[0], f"has a pair, which may be an owner, or a key and an owner; {fix}")
     written = (call.arguments[0] for call in calls if call.function == "write")
     if name == "register" and not any(isinstance(value, tuple) for value in written):
         for each in operations:
