@@ -126,7 +126,7 @@ def test_a_processor_that_raises_reveals_neither_fields_nor_arguments(virtual):
 class Gate(Actor):
     def on_start(self) -> None:
         structlog.contextvars.bind_contextvars(token="tangerine")
-        self.log.info("user_entered", pin="hunter2")
+        self.log.info("user_entered", pin="hunter2", word="пароль")
 
 
 def entered(stage):
@@ -140,6 +140,8 @@ def entered(stage):
     [
         (lambda fields: fields["user"], "KeyError('user')"),
         (lambda fields: fields[fields["token"][:5].upper()], "KeyError('[redacted]')"),
+        (lambda fields: fields[fields["word"].encode()], "KeyError(b'[redacted]')"),
+        (lambda fields: fields[ascii(fields["word"])], "KeyError(\"'[redacted]'\")"),
         (lambda fields: float(fields["pin"]), "ValueError(\"could not convert string to float: '[redacted]'\")"),
     ],
 )

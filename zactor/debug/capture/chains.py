@@ -289,10 +289,12 @@ def processed(
 def _without_values(error: Exception, values: list[Any]) -> str:
     """Return the `repr` of a processor's exception without the event's values, which it may have had to hide."""
     try:
-        known = " ".join(f"{value!r} {value}" for value in values).casefold()
+        known = " ".join(f"{value!r} {value}" for value in values)
         _, bracket, text = repr(error).partition("(")
     except Exception:
         return type(error).__name__
+    as_bytes = known.encode(errors="replace").decode("ascii", "backslashreplace")
+    known = f"{known} {known!a} {as_bytes}".casefold()  # an exception may show a value with escapes
     words = set(_WORD.findall(known))
 
     def masked(found: re.Match[str]) -> str:
