@@ -10,9 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.sim import stage
+from tests.support.user_modules import forgotten_afterwards
 from tests.trials import tanks
 from zactor.cli.main import run as zactor
 from zactor.sim import runner
+from zactor.topology.read import read
 from zactor.trials import causes
 from zactor.trials.causes import examine, located
 from zactor.trials.story import LINES_MAX, story_of
@@ -203,3 +205,35 @@ def test_the_story_of_a_bundle_is_printed_before_its_verdict(sim, capsys):
 
     told, _, _ = capsys.readouterr().out.partition("seed 1 ")
     assert re.findall(r"@client-0 -> tank +Pour\(litres=(\d+)\)", told) == ["10", "20", "30"]
+
+
+BEACONS = """\
+from zactor import Actor, Message, on
+
+class Flash(Message[None]):
+    pass
+
+class Beacon(Actor):
+    port: int
+
+    async def on_start(self):
+        await self.udp.listen(f"udp://127.0.0.1:{self.port}")
+        self.after(0.5, Flash())
+
+    @on
+    def flash(self, message: Flash) -> None:
+        self.udp.say([("127.0.0.1:98", b"hello")])
+"""
+
+
+@pytest.mark.parametrize("fault", ["double, rate: 100%", "far, by: 10ms"])
+@pytest.mark.parametrize(("at", "unnoticed"), [("300ms", set()), ("800ms", {0})])
+def test_a_fault_that_meets_only_a_datagram_is_noticed(tmp_path, fault, at, unnoticed):
+    (tmp_path / "beacons.py").write_text(BEACONS)
+    nodes = "".join(f"  b{port}: {{kind: ./beacons.py:Beacon, settings: {{port: {port}}}}}\n" for port in (98, 99))
+    text = tanks.text(span="2s", faults=f"{{at: {at}, for: 300ms, between: [b98, b99], do: {fault}}}")
+
+    with forgotten_afterwards():
+        found = examine(*failure(read(text.replace("sim:", f"{nodes}sim:"), tmp_path / "tanks.yaml")))
+
+    assert found.unnoticed == unnoticed

@@ -531,6 +531,7 @@ class Datagrams:
         self._ports: dict[bytes, SimUdpPort] = {}
         self._groups: dict[bytes, dict[str, SimUdpPort]] = {}  # by the folder of their owner
         self._next = FIRST_PORT
+        self.met: Counter[str] = Counter()  # effects of faults that stories show, and that make no seed count
 
     def listen(self, world: ProcessWorld, operation: Listen) -> tuple[str | None, Exception | None]:
         """Open a UDP port. Return (address, None), or (None, error)."""
@@ -590,6 +591,10 @@ class Datagrams:
         if way.extra_ns:
             sim.acted["slow"] += 1
         copies = 2 if way.doubles and rng.percent(way.doubles) else 1
+        if copies > 1:
+            self.met["double"] += 1
+        if way.far_ns:
+            self.met["far"] += 1
         for _ in range(copies):
             delay_ns = way.delay_ns + rng.below(way.jitter_ns + 1)
             sim.push(sim.now_ns + delay_ns, self._arrive, source.source(address), target, content)

@@ -46,7 +46,7 @@ INPUTS_MAX = 200_000
 MAY_GO_UNNOTICED = frozenset(
     {"slow_disk", "full_disk", "fail_sync", "misdirect", "refuse", "slow", "far", "lose", "double", "reorder"}
 )
-"""The faults that do nothing until an operation or a frame meets them, which `Simulation.acted` then counts."""
+"""The faults that do nothing until an operation, a frame or a datagram meets them."""
 
 Sort = Literal["start", "message", "timer", "answer", "result"]
 """The sorts of inputs. A result is the end of a sleep, of a sync, or of another operation of the world."""
@@ -267,7 +267,11 @@ class _Witness:
         until_ns = sim.now_ns + (fault.for_ns or math.inf)
         index = len(self.found.faults)
         if fault.do in MAY_GO_UNNOTICED:
-            self._open_faults[index] = _OpenFault(lambda: sim.acted[fault.do], sim.acted[fault.do], until_ns)
+
+            def effects() -> int:
+                return sim.acted[fault.do] + sim.datagrams.met[fault.do]
+
+            self._open_faults[index] = _OpenFault(effects, effects(), until_ns)
         elif fault.do == "stall_disk":  # it is counted only at its end, which may lie after the failure
             machines = [sim.machines[each] for each in processes if each in sim.machines]
             self._open_faults[index] = _OpenFault(lambda: sum(len(each.files) for each in machines), 0, until_ns)
