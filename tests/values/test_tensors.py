@@ -137,7 +137,7 @@ def test_a_pool_changes_tensors_in_place_under_up_replay_and_sim(folder: Path) -
 
 def test_tensors_in_each_place_and_the_recipes_for_tables(folder: Path) -> None:
     python = folder / "venv" / "bin" / "python"
-    libraries = ("hypothesis", "pandas", "pillow", "pyarrow", "pydantic", "pytest", "pytest-xdist")
+    libraries = ("hypothesis", "pandas", "pillow", "pyarrow", "pydantic", "pytest", "pytest-timeout", "pytest-xdist")
     run(python, "-m", "pip", "install", "--quiet", "--no-compile", *libraries)
     cases = Path(__file__).with_name("tensor_cases.py"), ROOT / "tests" / "compatibility" / "tensors_of_0_5.py"
 
