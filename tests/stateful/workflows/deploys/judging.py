@@ -58,9 +58,15 @@ def price_of(run: str, signal: str) -> int:
 
 
 class RunJudge:
-    """Goes through the code of one run. `marks` counts the cases that were met."""
+    """Goes through the code of one run. `marks` counts the cases that were met.
 
-    def __init__(self, facts: RunFacts, versions: Sequence[Code], marks: Counter[str]) -> None:
+    `two_leaders` are the times in which a copy may not know that another copy has taken over.
+    """
+
+    def __init__(
+        self, facts: RunFacts, versions: Sequence[Code], two_leaders: Sequence[Span], marks: Counter[str]
+    ) -> None:
+        self._two_leaders = two_leaders
         self._facts = facts
         self._versions = versions
         self._marks = marks
@@ -196,8 +202,10 @@ class RunJudge:
         self._expect(
             "cancellation", "the number of its compensations", (facts.notes[0], self._made_steps()["undo", 0]), (1, 1)
         )
+        unaware = [each.last_ns for each in self._two_leaders if each.first_ns <= facts.cancelled_ns]
+        known_ns = max([facts.cancelled_ns, *unaware])
         for each in facts.attempts:
-            if each.function != "undo" and each.at_ns > facts.cancelled_ns:
+            if each.function != "undo" and each.at_ns > known_ns:
                 self._fail("cancellation", f"{each} began after the cancellation at {facts.cancelled_ns}")
 
     def _judge_part(self) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.stateful.workflows.deploys import programs, trial
 from tests.stateful.workflows.deploys.campaign import result_of
 from tests.stateful.workflows.deploys.changes import CHANGES
-from tests.stateful.workflows.deploys.judging import Span, Wrong, judge_attempts
+from tests.stateful.workflows.deploys.judging import RunFacts, RunJudge, Span, Wrong, judge_attempts
 from tests.stateful.workflows.deploys.outside import Attempt
 from tests.stateful.workflows.deploys.trial import run_seed
 from zactor.stateful.workflows.checking import RunCheck
@@ -48,3 +48,14 @@ def test_a_step_that_is_made_twice_needs_a_fault_between_its_attempts():
     judge_attempts(attempts, [Span(15, 15)], 3.0, False, Counter())
     with pytest.raises(Wrong, match="made twice without a fault"):
         judge_attempts(attempts, [Span(25, 25)], 3.0, False, Counter())
+
+
+@pytest.mark.parametrize("two_leaders", [[], [Span(5, 15)], [Span(15, 25)]])
+def test_only_a_leader_that_has_missed_a_cancellation_may_begin_a_step_after_it(two_leaders):
+    attempts = [Attempt(name, "1", 0, ("tea",), 0, name, 20, 1.0, has_failed=False) for name in ("undo", "pay")]
+    facts = RunFacts("1", 0, cancelled_ns=10, status="cancelled", attempts=attempts, notes=Counter([0]))
+    versions = [programs.draw_code(random.Random(1))]
+
+    RunJudge(facts, versions, [Span(5, 25)], Counter())._judge_cancellation()
+    with pytest.raises(Wrong, match="began after the cancellation"):
+        RunJudge(facts, versions, two_leaders, Counter())._judge_cancellation()

@@ -350,8 +350,9 @@ class _Trial:
         attempts = self._service.attempts
         for attempt in attempts:
             self._runs[attempt.run].attempts.append(attempt)
+        two_leaders = self._excuses() if self._copies > 1 else []
         for facts in self._runs.values():
-            RunJudge(facts, self._versions, self._marks).judge(ENTRIES_MAX)
+            RunJudge(facts, self._versions, two_leaders, self._marks).judge(ENTRIES_MAX)
         may_change_tip = any(each.old_tip is not None for each in self._versions[-1].tree.walk())
         judge_attempts(attempts, self._excuses(), STOP_TIMEOUT_S, may_change_tip, self._marks)
         if self._copies == 1 and (held := stage.logged("step_held")):
