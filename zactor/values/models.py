@@ -24,9 +24,20 @@ from typing import Any
 
 from zactor.values.classes import GivenFields, allows_extra, made, model_of
 from zactor.values.comparing import COLLECTIONS, same
+from zactor.values.fields import tag_of
 from zactor.values.renames import former_names_of
 from zactor.values.rules import parts_of_schema
-from zactor.values.shapes import arms_of, class_of, is_model, is_struct, item_types, pair_types, resolved, types_of
+from zactor.values.shapes import (
+    arms_of,
+    class_of,
+    is_array_like,
+    is_model,
+    is_struct,
+    item_types,
+    pair_types,
+    resolved,
+    types_of,
+)
 from zactor.values.times import has_text
 
 _JSON_OPTIONS = ("use_enum_values", "json_encoders", "ser_json_bytes", "ser_json_timedelta", "ser_json_temporal")
@@ -308,12 +319,14 @@ def _value(annotation: Any, plain: Any, is_trial: bool) -> Any:
     if kind is Any or kind is plain.__class__:
         return plain
     if len(arms := arms_of(kind)) > 1:
-        for arm in sorted(arms, key=lambda arm: not _suits(resolved(arm), plain)):
+        for arm in sorted(arms, key=lambda arm: (not _suits(resolved(arm), plain), is_array_like(arm))):
             with contextlib.suppress(ValueError, TypeError):
                 return _value(arm, plain, is_trial)
         raise ValueError("it has none of its types")
     if is_model(own):
         return _with_given(_model(own, plain, is_trial=is_trial), plain)
+    if is_array_like(own) and isinstance(plain, list):  # the sender had a dataclass, which was matched to this struct
+        plain = dict(zip(types_of(kind), plain[1:] if tag_of(own) else plain, strict=True))
     if is_struct(own) and isinstance(plain, dict):
         declared = types_of(kind).items()
         return made(own, {name: _value(type_, plain[name], is_trial) for name, type_ in declared if name in plain})
@@ -332,10 +345,13 @@ def _suits(kind: Any, plain: Any) -> bool:
 
 @functools.lru_cache(maxsize=4096)
 def adapter_of(kind: Any) -> Any:
-    """Return pydantic's `TypeAdapter` for a type, from a cache."""
+    """Return pydantic's `TypeAdapter` for a type, from a cache. Raises TypeError."""
     import pydantic
 
-    return pydantic.TypeAdapter(kind)
+    try:
+        return pydantic.TypeAdapter(kind)
+    except pydantic.PydanticSchemaGenerationError as problem:  # it is a TypeError only in older versions
+        raise TypeError(str(problem)) from None
 
 
 @functools.lru_cache(maxsize=4096)

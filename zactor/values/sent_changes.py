@@ -36,6 +36,9 @@ from zactor.values.type_descriptions import TypeDescription, describe_type
 OmittedDefaults: TypeAlias = dict[str, dict[str, bytes]]
 """The results of `omitted_defaults`, by the names of the classes, as in `Shapes`."""
 
+_WITH_ONE_FORM = ("struct", "dataclass", "named tuple")
+"""The sorts of classes that are either a map or an array. The dump of a model may be anything."""
+
 
 @functools.lru_cache(maxsize=4096)
 def classes_in_type(annotation: Any) -> frozenset[type]:
@@ -103,6 +106,7 @@ class _ChangedReader:
         self._omitted = omitted
         self._old_names: dict[type, str] = {}
         self._gone: list[str] = []
+        self._narrowed: set[str] = set()  # the old types that have lost an arm of a union
         self.lost_class = ""
         for name in shapes:
             kind = None
@@ -130,6 +134,10 @@ class _ChangedReader:
         if len(classes := set(map(type, described.members.values()))) == 1 and classes <= self._old_names.keys():
             described = describe_type(*classes)  # a `Literal` of members has their values
         if has_shape(described.own) and not is_shipped(described.own):
+            may_be_of_lost_arm = old_type in self._narrowed and described.sort in _WITH_ONE_FORM
+            if may_be_of_lost_arm and not (self._has_parts_of(described, plain) and _has_form_of(described, plain)):
+                self._note_lost_class()
+                raise _OtherType(f"is not a {described.own.__name__}")
             return self._object(described, plain, is_dump=is_dump)
         if described.sort == "typed dict" and isinstance(plain, dict):
             return {
@@ -164,27 +172,49 @@ class _ChangedReader:
             return None
         old_names = _names_in(old_type)  # the union may stand within a collection
         # The dump of a dataclass may have other keys than its fields, so the keys count only if there was a choice.
-        had_choice = old_type.count("|") > old_type.count("NoneType")
+        had_choice = _has_choice(old_type)
         suitable = [
             arm
             for arm in arms
             if self._suits(arm.own, plain, by_keys=is_dump and (had_choice or type_text(arm.kind) not in old_names))
         ]
-        suitable.sort(key=lambda arm: (not _names_in(type_text(arm.kind)) <= old_names, arm.kind is not type(plain)))
-        for arm in suitable:
+
+        def rank(arm: TypeDescription) -> tuple[bool, ...]:
+            is_old = _names_in(type_text(arm.kind)) <= old_names
+            # Outside of a dump, a union with two maps or two arrays has its objects in the stored form.
+            container = dict if arm.sort == "typed dict" else arm.own
+            is_plain = is_old and had_choice and not is_dump and container is type(plain)
+            # The class may have been of another sort, so its form counts less than its parts.
+            return is_old, is_plain, self._has_parts_of(arm, plain), _has_form_of(arm, plain), arm.kind is type(plain)
+
+        for arm in sorted(suitable, key=rank, reverse=True):
             with contextlib.suppress(_OtherType):
                 return self.value(arm, plain, old_type, is_dump=is_dump)
         raise _OtherType("matches none of its declared types")
+
+    def _has_parts_of(self, arm: TypeDescription, plain: Any) -> bool:
+        """Return False if the keys, the length or the value of a part speak against an arm of its union."""
+        if arm.sort == "typed dict":
+            return isinstance(plain, dict) and plain.keys() <= {field.name for field in arm.fields}
+        if not has_shape(arm.own) or generic_of(arm.own) not in self._old_names:
+            return True
+        old = self._shapes[self._old_names[generic_of(arm.own)]]
+        if old.sort == "flag":
+            return isinstance(plain, int) or (isinstance(plain, str) and plain.isdigit())
+        if old.sort == "enum":
+            return _member_value(old, plain) in map(loads, old.members.values())
+        is_counted = arm.sort in ("dataclass", "named tuple") and isinstance(plain, list | tuple)
+        return not is_counted or len(plain) == len(old.fields)
 
     def _suits(self, kind: Any, plain: Any, *, by_keys: bool) -> bool:
         """Return whether a part may be an object of `kind`, judged by its tag and by the names of its fields."""
         if not has_shape(kind) or issubclass(kind, enum.Enum) or generic_of(kind) not in self._old_names:
             return True
-        if (tag := tag_of(kind)) is not None:
-            if isinstance(plain, dict):
-                return bool(plain.get(tag.field) == tag.value)
-            return isinstance(plain, list | tuple) and tag.value in plain[:1]
         old = self._shapes[self._old_names[generic_of(kind)]]
+        if (tag := tag_of(kind)) is not None:
+            if isinstance(plain, dict):  # the class may have had no tag
+                return plain.get(tag.field) == tag.value or plain.keys() == old.fields.keys()
+            return isinstance(plain, list | tuple) and tag.value in plain[:1]
         if by_keys and old.sort == "fields" and isinstance(plain, dict):  # only a dump has several maps in a union
             return plain.keys() == old.fields.keys()
         if not (is_model(kind) and isinstance(plain, dict)):
@@ -220,11 +250,14 @@ class _ChangedReader:
         for field, item in written.items():
             present = described.type_of(new_names.get(field, field))
             old_type = old.type_of(field)
+            new_type = shape_of(generic_of(own)).type_of(new_names.get(field, field))
+            if _has_choice(old_type) and (self._gone or _names_in(old_type) - _names_in(new_type)):
+                self._narrowed.add(old_type)
             try:
                 fields[field] = self.value(present, item, old_type, is_dump=is_dump)
             except _OtherType as problem:
                 # A shape has neither the argument of a generic class, nor the type behind an alias.
-                is_unnoticed = shape_of(generic_of(own)).type_of(new_names.get(field, field)) == old_type
+                is_unnoticed = new_type == old_type
                 if is_unnoticed or fits(present.annotation, item):
                     problem.place = problem.place or f" in {own.__name__}.{field}"
                     raise
@@ -254,6 +287,15 @@ class _ChangedReader:
             class_for(StoredObject(module, name, {}, None))
         except Exception as problem:  # the class is missing, or its module fails to import
             self.lost_class = str(problem)
+
+
+def _has_choice(text: str) -> bool:
+    """Return whether the text of a type has a union of more than one type and None."""
+    return text.count("|") > text.count("NoneType")
+
+
+def _has_form_of(arm: TypeDescription, plain: Any) -> bool:
+    return arm.sort not in _WITH_ONE_FORM or arm.is_positional == isinstance(plain, list | tuple)
 
 
 def _names_in(text: str) -> set[str]:

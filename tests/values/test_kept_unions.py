@@ -1,0 +1,115 @@
+"""The value of a union in a stored message keeps its type when the class around it changes."""
+
+import enum
+import itertools
+from dataclasses import dataclass
+from datetime import date
+from typing import NamedTuple
+
+import msgspec
+import pydantic
+import pytest
+from typing_extensions import TypedDict
+
+from zactor.values.changes import Migration, ShapeMismatch, shapes_of
+from zactor.values.codec import encoded, packed
+from zactor.values.sent_changes import classes_in_type, read_changed
+
+pytestmark = pytest.mark.costly
+
+
+@dataclass
+class Money:
+    units: int
+
+
+class Weight(pydantic.BaseModel):
+    grams: int
+
+
+class Point(NamedTuple):
+    x: int
+    y: int
+
+
+class Box(NamedTuple):
+    width: int
+    height: int
+    depth: int
+
+
+class Offer(TypedDict):
+    cents: int
+
+
+class Shade(enum.Enum):
+    RED = "red"
+
+
+class Right(enum.Flag):
+    READ = 1
+    WRITE = 2
+
+
+VALUES = {
+    Money: Money(5),
+    Weight: Weight(grams=5),
+    Point: Point(1, 2),
+    Box: Box(1, 2, 3),
+    Offer: {"cents": 5},
+    Shade: Shade.RED,
+    Right: Right.READ | Right.WRITE,
+    list[int]: [5],
+    tuple[int, int]: (1, 2),
+    dict[str, int]: {"x": 1, "y": 2},
+    int: 5,
+    str: "tea",
+    date: date(2026, 3, 2),
+}
+
+
+def model(**fields):
+    return pydantic.create_model("Holder", __module__=__name__, **fields)
+
+
+def struct(held, **more):
+    return msgspec.defstruct("Holder", [("held", held), *((name, *it) for name, it in more.items())], module=__name__)
+
+
+@pytest.mark.parametrize("holder", [model, struct])
+def test_each_value_of_each_two_types_stays_as_it_is(holder, monkeypatch):
+    wrong = {}
+    for first, second in itertools.permutations(VALUES, 2):
+        old = holder(held=first | second)
+        monkeypatch.setitem(globals(), "Holder", old)
+        shapes = shapes_of(classes_in_type(old))
+        stored = [old(held=VALUES[each]) for each in (first, second)]
+        bodies = [encoded(packed(each, old)) for each in stored]
+        new = holder(held=first | second, visits=(int, 0))
+        monkeypatch.setitem(globals(), "Holder", new)
+
+        for before, body in zip(stored, bodies, strict=True):
+            try:
+                after = read_changed(new, body, shapes, Migration(shapes, "", is_upgrade=False)).held
+            except ValueError as problem:
+                after = problem
+            if repr(after) != repr(before.held):
+                wrong[f"{before.held!r} of {first.__name__} | {second.__name__}"] = after
+
+    assert not wrong, "\n".join(f"{name}: {found!r}" for name, found in wrong.items())
+
+
+@pytest.mark.parametrize("holder", [model, struct])
+@pytest.mark.parametrize("lost", [Point, Box, list[int]])
+@pytest.mark.parametrize("rest", [Money, Money | None])
+def test_the_value_of_a_removed_type_is_refused(holder, lost, rest, monkeypatch):
+    old = holder(held=rest | lost)
+    monkeypatch.setitem(globals(), "Holder", old)
+    shapes = shapes_of(classes_in_type(old))
+    money, other = (encoded(packed(old(held=VALUES[each]), old)) for each in (Money, lost))
+    new = holder(held=rest)
+    monkeypatch.setitem(globals(), "Holder", new)
+
+    assert read_changed(new, money, shapes, Migration(shapes, "", is_upgrade=False)).held == Money(5)
+    with pytest.raises(ShapeMismatch, match=r"Holder\.held"):
+        read_changed(new, other, shapes, Migration(shapes, "", is_upgrade=False))
