@@ -360,7 +360,8 @@ class WorkerPool:
             begun_ns = sent_ns if worker.is_parallel else max(sent_ns, worker.freed_ns)
             is_in_time = is_answered and now_ns <= request.deadline_ns
             if request.deadline_ns and (is_in_time or has_expired(request, now_ns)):
-                self.lateness.count(request, begun_ns, now_ns, is_in_time=is_in_time)
+                if not (is_in_time and worker.is_failing):  # its instant refusals would pass for quick requests
+                    self.lateness.count(request, begun_ns, now_ns, is_in_time=is_in_time)
                 if worker.wariness or not is_in_time:
                     worker._adjust_wariness(request, begun_ns, is_in_time=is_in_time)
             worker.freed_ns = now_ns

@@ -42,6 +42,11 @@ def test_the_good_workers_are_used_and_the_judge_notices_if_not(name: str, mutan
 
 
 @pytest.mark.extra
+def test_instant_refusals_of_failing_workers_do_not_keep_a_storm_of_retries_alive() -> None:
+    assert verdict_of("configs/trials/balancer-failing-trial.yaml", 170312787) == ("ok", "")
+
+
+@pytest.mark.extra
 @pytest.mark.parametrize(("seed", "policy"), list(enumerate(BY_NAME, 1)))
 def test_each_policy_uses_the_good_workers(seed: int, policy: str) -> None:
     topology = load(ROOT / "configs/trials/balancer-policies-trial.yaml", overrides=[f"work.policy={policy}"])
