@@ -48,6 +48,7 @@ def judge(tmp_path, monkeypatch, capsys):
         ("write [1 2]", "read > [1 2]", "read > [1 3]", ""),
         ("write [0 1]; write [1 2]", "read [0 nil] > [0 1]", "read [0 nil] > [0 2]", ""),
         ("write [0 1]; write [1 2]", "cas [0 [1 2]]", "cas [1 [1 2]]", ""),
+        ("write [0 1] :key 1; write [0 2] :key 2", "cas [0 [1 3]] :key 1", "cas [0 [1 3]] :key 2", ""),
         ('write "" :key 1', 'read nil :key 1 > ""', "read nil :key 1 > nil", ""),
         ("add 2; add -3", "read > -1", "read > 2", "--model counter"),
         ("add [0 2]; add [1 3]", "read [0 nil] > [0 2]", "read [0 nil] > [0 5]", "--level linearizable"),
@@ -82,6 +83,9 @@ def test_a_workload_with_a_model_gets_its_verdict(judge, start, right, wrong, fl
         ("acquire > 17", 2, "its own value"),
         ("read [0 nil]; write 1", 3, "[key value]"),
         ("read [0 nil] > [1 1]", 2, "the same key"),
+        ("read nil :key 1 > nil :key 2", 2, "on the key 2"),
+        ("write [nil 3] > [1 3]; read > [1 3]", 2, "its own value"),
+        ("read nil :val 1; write nil :val 2", 3, "has no value"),
     ],
 )
 def test_other_operations_are_refused_with_their_line(judge, text, line, words):
@@ -117,12 +121,13 @@ def test_a_named_reader_beside_numbered_writers_is_a_client(judge, value, code):
     assert judge(edn("write 1") + read)[0] == code
 
 
-def test_tags_comments_and_other_processes_are_passed_over(judge):
+@pytest.mark.parametrize("line_end", ["\r\n", "\r"])
+def test_tags_comments_and_other_processes_are_passed_over(judge, line_end):
     other = '{:type :info :process :monitor :f :look :value #object[java.lang.Object 0x1f "}"]}\n'
     text = edn("acquire; acquire").replace("{", "#jepsen.history.Op{")
 
     assert judge(text + other)[0] == 3
-    assert judge(f"; a comment\n({other}#_{{:a 1}}{text})".replace("\n", "\r\n"))[0] == 3
+    assert judge(f"; a comment\n({other}#_{{:a 1}}{text})".replace("\n", line_end))[0] == 3
 
 
 def test_the_judge_of_a_user_gets_the_values_of_jepsen(judge, tmp_path):

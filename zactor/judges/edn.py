@@ -22,7 +22,8 @@ def edn_entries(text: str, name: str) -> Iterator[tuple[int, Any]]:
     from ply import yacc
 
     parser = yacc.yacc(module=edn_parse, debug=False, write_tables=False)
-    lexer = edn_lex.lex(text.replace("\r", " "))
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    lexer = edn_lex.lex(text)
     line = 1
     counted = 0
     try:

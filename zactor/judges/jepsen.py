@@ -112,9 +112,9 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
             f"process {process} has an open operation, but the history shows it beginning another. Add an event "
             "that ends the first operation; use the type 'info' if its outcome is unknown"
         )
+    key = "" if entry.get("key") is None else str(entry["key"])
     if process not in running:
         number = index if isinstance(index := entry.get("index"), int) else position
-        key = "" if entry.get("key") is None else str(entry["key"])
         call = Call(_word(entry.get("f")) or FUNCTION, key, (steps,), known=False)
         running[process] = len(operations)
         invoked = position if word == "invoke" else -1 - position  # before all events, and still names its own
@@ -125,6 +125,8 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
         begun = operations[place]
         if begun.call.function != FUNCTION and _word(entry.get("f")) not in ("", begun.call.function):
             raise UserError(f"process {process} ends {entry['f']}, but has invoked {begun.call.function}")
+        if key and begun.call.key and key != begun.call.key:
+            raise UserError(f"process {process} ends an operation on the key {key}, but has invoked {begun.call.key}")
         if word == "ok":
             begun = replace(begun, call=replace(begun.call, result=steps, known=True), completed=position)
         operations[place] = replace(begun, ended_ns=at_ns, outcome=_OUTCOMES[word])

@@ -52,6 +52,10 @@ def translated(history: HistoryFile, model: str | None) -> HistoryFile:
         return history  # the judges of transactions check each step
     operations = _with_keys(operations)
     name = model or _model_for(operations)
+    if all(each.call.arguments[0] is None and each.call.result is None for each in operations):
+        for each in operations:
+            if each.call.function in ("write", "put", "append", "enqueue"):
+                raise WrongOperation(each, "has no value, nor has any other operation; name that field `value`")
     return replace(history, model=name, operations=[replace(each, call=_call_of(each, name)) for each in operations])
 
 
@@ -68,7 +72,8 @@ def _with_keys(operations: list[Operation]) -> list[Operation]:
         if call.known and not (_is_pair(call.result) and call.result[0] == key):
             raise WrongOperation(each, f"is `{call}`; expected a result with the same key", is_of_result=True)
         result = call.result[1] if call.known else None
-        found.append(replace(each, call=Call(call.function, json.dumps(key), (value,), result, call.known)))
+        whole_key = json.dumps([call.key, key] if call.key else key)
+        found.append(replace(each, call=Call(call.function, whole_key, (value,), result, call.known)))
     return found
 
 
@@ -160,7 +165,8 @@ def _call_of(operation: Operation, model: str) -> Call:
     if call.function in _WITHOUT_ARGUMENT:
         return replace(call, arguments=())
     result = None if call.result == value else call.result
-    if call.function in ("cas", "acquire", "release") and not isinstance(result, bool | None):
+    is_completed = isinstance(value, tuple) and isinstance(result, tuple)  # as with a version that the store has chosen
+    if is_completed or (call.function in ("cas", "acquire", "release") and not isinstance(result, bool | None)):
         raise WrongOperation(operation, f"is `{call}`; expected its own value as the result", is_of_result=True)
     if call.function != "cas":
         return replace(call, arguments=(value,), result=result)
