@@ -14,7 +14,7 @@ from zactor.sim.heap import WALL_NS
 from zactor.sim.package_world import PackageWorld
 
 PACKAGE = """\
-import dataclasses, datetime, random, sched, secrets, time, uuid
+import dataclasses, datetime, functools, random, sched, secrets, time, uuid
 from time import clock_gettime, monotonic
 
 def spin():
@@ -36,7 +36,32 @@ class Stored:
     static = staticmethod(time.monotonic)
 
     def read(self, timer=monotonic, *, named=time.process_time):
-        return self.made, self.plain(), self.static(), timer(), named(), sched.scheduler().timefunc()
+        direct = self.made, self.plain(), self.static(), timer(), named()
+        return *direct, sched.scheduler().timefunc(), self.now, cached()
+
+    @property
+    def now(self, timer=time.monotonic):
+        return timer()
+
+@functools.lru_cache(maxsize=0)
+def cached(timer=time.monotonic):
+    return timer()
+
+class Stopwatch:
+    clock = time.monotonic
+
+    def __init__(self):
+        self.start = self.clock()
+
+    def __call__(self):
+        return self.clock() - self.start
+
+def stopwatch(clock=time.monotonic):
+    start = clock()
+    return lambda: clock() - start
+
+GLOBAL_OBJECT = Stopwatch()
+GLOBAL_CLOSURE = stopwatch()
 """
 
 APP = """\
@@ -158,8 +183,18 @@ def test_a_clock_that_an_import_has_stored_is_virtual_only_in_the_simulation(wri
         with guarded() as escapes:
             readings = stamps.Stored().read()
 
-        assert (max(readings) < 1e-6, len(set(readings)), escapes) == (True, 6, [])
+        assert (max(readings) < 1e-6, len(set(readings)), escapes) == (True, 8, [])
         assert stamps.Stored.plain is stamps.Stored.static is sched.scheduler().timefunc is time.monotonic
+
+
+def test_the_time_of_an_object_that_an_import_has_made_does_not_jump_back(write):
+    import stamps
+
+    with guarded():
+        assert stamps.GLOBAL_OBJECT() > 0
+        assert stamps.GLOBAL_CLOSURE() > 0
+        assert 0 < stamps.Stopwatch()() < 1e-8
+        assert 0 < stamps.stopwatch()() < 1e-8
 
 
 def test_a_sleep_that_is_stored_beside_a_clock_advances_that_clock():

@@ -33,6 +33,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from types import ClassMethodDescriptorType, FrameType, FunctionType, MethodType
 from typing import Any, NamedTuple
+from weakref import WeakValueDictionary
 
 from zactor.errors import ZactorError
 from zactor.introspection.heap import mapping_behind
@@ -267,6 +268,8 @@ class _Guard:
         self._instead = instead
 
     def __get__(self, owner: object, _kind: type | None = None) -> Any:
+        if self._name in _STORED and id(owner) in _objects_of_imports:
+            return self._original
         is_method = isinstance(self._original, FunctionType | ClassMethodDescriptorType)
         return MethodType(self, owner) if is_method and owner is not None else self
 
@@ -396,6 +399,9 @@ _STORED_GUARDS = {
 _stored_clocks: dict[str, tuple[object, list[StoredFunction]]] = {}
 """Each module that was searched for stored clocks, with their places."""
 
+_objects_of_imports: WeakValueDictionary[int, object] = WeakValueDictionary()
+"""The global objects of those modules. They keep the real clock of their class, or their time would jump back."""
+
 _plain_libraries: dict[str, object] = {}
 """The modules of Python, zactor and installed packages that need no guards. Searching them for each seed is slow."""
 
@@ -442,6 +448,6 @@ def _guard_aliases(title: str, module: object, *, is_guarded: bool) -> None:
 def _clocks_stored_in(title: str, module: object) -> list[StoredFunction]:
     """Return the stored clocks of a module. A `sleep` beside them is replaced, too, or a wait would never end."""
     if title not in _stored_clocks or _stored_clocks[title][0] is not module:
-        found = list(stored_in(vars(module), _STORED_GUARDS))
+        found = list(stored_in(vars(module), _STORED_GUARDS, _objects_of_imports))
         _stored_clocks[title] = module, found if any(each.function.__name__ != "sleep" for each in found) else []
     return _stored_clocks[title][1]

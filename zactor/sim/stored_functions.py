@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from types import FunctionType
 from typing import Any, NamedTuple
 
+_CACHED_FUNCTION: type = type(cache(int))
+
 
 class StoredFunction(NamedTuple):
-    """A function in a default argument, a closure or an attribute of a class. `read` and `write` reach that place."""
+    """A function in a default argument or an attribute of a class. `read` and `write` reach that place."""
 
     function: Any
     read: Callable[[], Any]
@@ -23,8 +25,13 @@ class StoredFunction(NamedTuple):
                 self.write(new)
 
 
-def stored_in(names: Mapping[str, Any], wanted: Mapping[int, object]) -> Iterator[StoredFunction]:
-    """Yield the places of the functions whose ids are `wanted`, in a module with these globals."""
+def stored_in(
+    names: Mapping[str, Any], wanted: Mapping[int, object], objects: MutableMapping[int, object]
+) -> Iterator[StoredFunction]:
+    """Yield the places of the functions whose ids are `wanted`, in a module with these globals.
+
+    The objects that the module has made are entered into `objects` by their ids, if they allow weak references.
+    """
     waiting = list(names.values())
     seen: set[int] = set()
     while waiting:
@@ -32,11 +39,20 @@ def stored_in(names: Mapping[str, Any], wanted: Mapping[int, object]) -> Iterato
         kind = type(each)
         if kind is staticmethod or kind is classmethod:
             waiting.append(each.__func__)
-        elif kind is FunctionType and id(each) not in seen:
+        elif kind is property:
+            waiting.append(each.fget)
+        elif kind is _CACHED_FUNCTION:
+            waiting.append(each.__wrapped__)
+        elif id(each) in seen:
+            continue
+        elif kind is FunctionType:
             seen.add(id(each))
             if each.__defaults__ or each.__kwdefaults__ or each.__closure__:
                 yield from _in_function(each, wanted, waiting)
-        elif issubclass(kind, type) and id(each) not in seen and vars(each).get("__module__") == names.get("__name__"):
+        elif not issubclass(kind, type):
+            if kind.__weakrefoffset__ and kind.__module__ != "builtins":
+                objects[id(each)] = each
+        elif vars(each).get("__module__") == names.get("__name__"):
             seen.add(id(each))
             for name, value in list(vars(each).items()):
                 function = value.__func__ if type(value) is staticmethod else value
@@ -59,7 +75,8 @@ def _in_function(function: Any, wanted: Mapping[int, object], inner: list[Any]) 
             inner.append(value := cell.cell_contents)
         except ValueError:  # the variable has no value yet
             continue
-        if id(value) in wanted:
+        # A dataclass keeps its factories here. Any other closure may hold a real time that it has read in the import.
+        if id(value) in wanted and function.__name__ == "__init__":
             place = cell, "cell_contents"
             yield StoredFunction(value, partial(getattr, *place), partial(setattr, *place))
 
