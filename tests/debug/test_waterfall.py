@@ -80,6 +80,14 @@ def test_a_counted_row_shows_only_what_its_messages_share(tmp_path):
     assert re.search(r"x Work\(plan=.* w0 ", "\n".join(lines_of(run, same)))
 
 
+@pytest.mark.parametrize(("second", "place"), [("w/0", "w/0"), ("w/1", "w/*, first at w/0")])
+def test_counted_errors_of_several_replicas_are_not_put_down_to_one(tmp_path, second, place):
+    run, request = fan_out(tmp_path, [""])
+    request.events = [{"level": "error", "node": node, "event": "jammed", "hlc": 1} for node in ("w/0", second)]
+
+    assert lines_of(run, request)[-1] == f"2 x error at {place}: jammed"
+
+
 def test_the_list_of_requests_fits_columns_in_a_pipe(tmp_path, monkeypatch, capsys):
     fan_out(tmp_path, [""])
     monkeypatch.setenv("COLUMNS", "50")

@@ -253,9 +253,11 @@ class WaterfallText:
         """Yield the warnings and errors, with alike ones counted. Errors come first."""
         firsts: dict[object, Event] = {}
         counts: Counter[object] = Counter()
+        shared: set[object] = set()  # the keys that several replicas have logged
         for index, event in enumerate(self._request.events):
             key: object = index if self._is_whole else (node_of(event).partition("/")[0], str(event.get("event")))
-            firsts.setdefault(key, event)
+            if node_of(firsts.setdefault(key, event)) != node_of(event):
+                shared.add(key)
             counts[key] += 1
         keys = sorted(firsts, key=lambda key: firsts[key].get("level") != "error")
         shown = keys[: SHOWN_MAX if self._is_whole else EVENTS_MAX]
@@ -264,12 +266,13 @@ class WaterfallText:
         for key in shown:
             event = firsts[key]
             text = f"{counts[key]:,} x " if counts[key] > 1 else ""
-            yield from self._wrapped(text + _event_text(event), "    ", LEVEL_STYLES.get(str(event.get("level"))))
+            text += _event_text(event, is_shared=key in shared)
+            yield from self._wrapped(text, "    ", LEVEL_STYLES.get(str(event.get("level"))))
         if left := sum(counts[key] for key in keys[len(shown) :]):
             yield f"and {counted(left, 'more event')}; --all shows them"
 
 
-def _event_text(event: Event) -> str:
+def _event_text(event: Event, *, is_shared: bool) -> str:
     left_out = ["traceback", "message_id", "trace_id", "span_id"]
     if own_name(event) == "handler_failed":  # the row has the message
         left_out += ["message", "batch_ids", *(["where"] if event.get("where") == "handler" else [])]
@@ -277,7 +280,9 @@ def _event_text(event: Event) -> str:
     _, _, words = text_of(fields | {"node": "", "process": ""}).partition("] ")
     frames = _FRAME.findall(str(event.get("traceback", "")))
     users = [f" ({file.rpartition('/')[2]}:{line})" for file, line in frames if _is_users(file)]
-    return f"{event.get('level')} at {node_of(event)}{''.join(users[-1:])}: {words.rstrip()}"
+    node = node_of(event)
+    place = f"{node.partition('/')[0]}/*, first at {node}" if is_shared else node
+    return f"{event.get('level')} at {place}{''.join(users[-1:])}: {words.rstrip()}"
 
 
 def _is_users(file: str) -> bool:
