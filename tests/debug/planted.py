@@ -92,9 +92,9 @@ class Worker(Actor):
 
 
 class PlantedRun:
-    """`places` gives the process of each node. Threads and syncs take `DELAY_NS`."""
+    """`places` gives the process of each node. Threads and syncs take `DELAY_NS`. The node `off` is not recorded."""
 
-    def __init__(self, folder, places, kind=Worker, balancer=""):
+    def __init__(self, folder, places, kind=Worker, balancer="", off=""):
         workers = tuple(places)
         places = places | ({balancer: balancer} if balancer else {})
         self.folder = folder
@@ -103,13 +103,14 @@ class PlantedRun:
         for process in dict.fromkeys(places.values()):
             kernel = virtual.add(process)
             nodes = [node for node in places if places[node] == process]
-            about = {"instances": [Instance(node, node, "", "", {}, {}, None) for node in nodes]}
+            records = {node: "off" if node == off else "ring" for node in nodes}
+            about = {"instances": [Instance(node, node, "", "", {}, {}, None, record=records[node]) for node in nodes]}
             self.recorders[process] = Recorder(kernel, Mapped(folder / f"{process}.1.rec", 0, 1 << 18), about.copy)
             for node in nodes:
                 if node == balancer:
                     kernel.life.add(node, Broker, links={"workers": workers})
                 else:
-                    kernel.life.add(node, kind)
+                    kernel.life.add(node, kind).cell.recorded = node != off
             kernel.world.begin = partial(self._begin, process, kernel.world.begin)
         outside = virtual.add("@client").life.add("@client", Outside)
         virtual.start()

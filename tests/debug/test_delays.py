@@ -214,6 +214,21 @@ def test_a_harmed_recording_gives_the_true_culprit_or_none(tmp_path, harm):
     assert found - {("mailbox", "b", "hold"), ("mailbox", "b", None)} == {("unknown", "b", None)}
 
 
+@pytest.mark.parametrize("step", ["sleep", "code"])
+@pytest.mark.parametrize("process", ["p", "q"])
+def test_the_time_of_an_unrecorded_node_in_a_recorded_process_is_unknown(tmp_path, process, step):
+    run = PlantedRun(tmp_path, {"a": process, "quiet": "q", "c": "q"}, off="quiet")
+    plan = Plan("quiet", step, calls=(Plan("c"),))
+    through = run.read(run.work(Plan("a", calls=(plan,))))
+    direct = run.read(run.work(plan))
+
+    assert culprit(through)[0] == "unknown"
+    assert through.reasons[0].span_ns >= DELAY_NS
+    assert not direct.is_exact
+    assert {each.fate for each in (*through.messages, *direct.messages)} <= {"answered", "handled"}
+    assert [each.node for each in requests_in(run.traces())] == ["a"]
+
+
 def test_an_older_recording_has_no_exact_time():
     traces = Traces(list((Path(__file__).parent / "format-1").glob("*.rec")))
     number = traces.last_of("StoreSmall")

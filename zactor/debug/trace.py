@@ -162,6 +162,16 @@ class Traces:
             actor = actor.rpartition("/")[0]
         return self._processes.get(actor, "")
 
+    def is_switched_off(self, actor: str) -> bool:
+        """Return whether an actor has `record: off` in a recorded process, which has its frames but not its turns."""
+        return bool(self._switched_off) and f"{actor}/".startswith(self._switched_off)
+
+    @functools.cached_property
+    def _switched_off(self) -> tuple[str, ...]:
+        """The beginnings of the names of those actors and of their children. A simulation records all actors."""
+        names = {f"{each['name']}/" for each in self.instances() if each.get("record") == "off"}
+        return tuple(names) if self.trial is None else ()
+
     @functools.cached_property
     def _processes(self) -> dict[str, str]:
         return {each["name"]: head[HEAD_PROCESS] for _, head in self._heads for each in head[HEAD_ABOUT]["instances"]}
@@ -342,7 +352,9 @@ class Traces:
                     return hops
             is_newest = file.head[HEAD_INCARNATION] == self.times.last_incarnation(process)
             for hop, has_ended in follow(file, list(arrivals.values()), clock):
-                if not has_ended and self.times.is_damaged(process):
+                if self.is_switched_off(hop.target):
+                    hop.remark = f"not known: {hop.target} has `record: off`"
+                elif not has_ended and self.times.is_damaged(process):
                     hop.remark = f"not known: the recording of {process} is damaged"
                 elif not has_ended:
                     hop.remark = "it waited long in a mailbox, and was not followed further"

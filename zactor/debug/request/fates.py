@@ -25,7 +25,7 @@ def traced_message(processes: RequestProcesses, hop: Hop, depth: int) -> TracedM
     """Return a message with its fate, its answer and its times."""
     contents = processes.traces.contents
     got = receiver_of(processes, hop)
-    sent = processes.sent(hop.id) or (got if got and not got.message.peer else None)
+    sent = processes.sent(hop.id) or (processes.origin(got) if got and not got.message.peer else None)
     wait = sent.turns.waits.get(hop.id) if sent else None
     if sent and wait:
         sent.turns.read_while(lambda: wait.settled is None)

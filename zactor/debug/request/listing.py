@@ -215,6 +215,7 @@ class _TimedScan:
         names = scan.names
         shorts = [short_name(each) for each in names]
         envelopes = {index for index, each in enumerate(names) if form_of(wire_of(each)).message}
+        switched_off = {index for index, each in enumerate(names) if self._traces.is_switched_off(each)}
         if name:
             senders = {index for index, each in enumerate(names) if not contents.is_balancer(each)}
             kinds = envelopes | {index for index, each in enumerate(names) if contents.may_show(each, name)}
@@ -223,7 +224,7 @@ class _TimedScan:
             kinds = envelopes | {index for index, each in enumerate(names) if not each.startswith(BUILT_IN)}
         for row in _rows_of(senders, scan.left if is_sent else scan.came) if kinds else ():
             _, _, _, _, _, body, sender, target, kind, _ = row
-            if kind not in kinds:
+            if kind not in kinds or (sender if is_sent else target) in switched_off:
                 continue
             if not name and sender == target:  # the timer of a simulated client
                 continue

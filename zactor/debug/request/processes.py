@@ -173,23 +173,28 @@ class RequestProcesses:
     # --- the two ends of a message
     def received(self, number: int, target: str, process: str = "") -> Located | None:
         """Return a message at its receiver, read up to its end. Give the `process` for another request's message."""
+        if self.traces.is_switched_off(target):
+            return None
         if process and not any((number, target) in turns.got for turns in self.read.values()):
             self._search(process, number)
         for turns in self.read.values():
             if (message := turns.got.get((number, target))) is not None and message.kind:
+                if not message.peer and self.traces.is_switched_off(message.sender):
+                    message.is_ask = False  # no recording has its answer, so it ends with its handler, as a tell does
                 turns.read_while(functools.partial(_is_open, turns, message))
                 return Located(turns, message)
         return None
 
     def sent(self, number: int) -> Located | None:
         """Return a message for another process or for an entity, in the process of its sender."""
-        return next((Located(each, each.sent[number]) for each in self.read.values() if number in each.sent), None)
+        found = next((Located(each, each.sent[number]) for each in self.read.values() if number in each.sent), None)
+        return None if found is None or self.traces.is_switched_off(found.message.sender) else found
 
     def origin(self, got: Located) -> Located | None:
         """Return a received message in the process of its sender, if that is recorded."""
         message = got.message
         if not message.peer:
-            return got
+            return None if self.traces.is_switched_off(message.sender) else got
         for needle in (message.id, message.root):  # a letter with several messages has only the first id
             if self.sent(message.id) is None:
                 self._search(message.peer, needle)
