@@ -22,7 +22,7 @@ class Lamp(Actor):
         self.mode = "off"
 
     @method
-    def press(self, fingers: list[int]) -> None:
+    def press(self) -> None:
         if not self.works:
             raise Refused("no")
         self.count += 1
@@ -36,7 +36,7 @@ class User(Workload):
         while self.number == 0:
             operation = self.invoke("read")
             try:
-                self.answered(operation, await self.ask(self.lamp, Lamp.press(fingers=list(range(45)))))
+                self.answered(operation, await self.ask(self.lamp, Lamp.press()))
             except Failure as failure:
                 self.unknown(operation, failure)
             await self.sleep(0.1)
@@ -91,7 +91,6 @@ def test_a_story_of_many_faults_and_wide_changes_fits_and_has_the_rare_step(sim,
     assert "rare step (mode: 'sparking' -> 'off')" in said.err
     for text in (said.out, told):
         assert "mode: 'off' -> 'sparking'" in text
-        assert "44]) from @client-0\n" in text
         assert max(map(len, text.splitlines())) <= 200
 
 

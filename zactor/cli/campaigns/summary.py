@@ -14,13 +14,9 @@ from zactor.sim.runner import SeedResult
 from zactor.sim.search.novelty import Novelty
 from zactor.sim.tally import DigitHistogram, Tally
 from zactor.trials.coverage import CodeCoverage
-from zactor.trials.story import WIDTH_MAX
 from zactor.units import format_duration
-from zactor.values.phrases import counted, plural, shortened
+from zactor.values.phrases import counted, plural
 from zactor.values.text import one_line
-
-PLACE_END_LENGTH = 60
-"""So many last characters of a failure's place are never cut."""
 
 
 def line_of(result: SeedResult) -> str:
@@ -40,13 +36,11 @@ def line_of(result: SeedResult) -> str:
 def reason_of(result: SeedResult) -> str:
     """Format why a seed did not pass, and where that showed."""
     reason = f"  {result.rule or result.verdict}: {result.because}"
-    return reason if result.place is None else f"{reason}\n{_place_text(result.place)}"
+    return reason if result.place is None else f"{reason}\n  {_place_text(result.place)}"
 
 
 def _place_text(place: FailurePlace) -> str:
-    """Return the indented line of a place. A long input loses its middle, because its end names the sender."""
-    line = f"  at {place.at_ns / SECOND_NS:.6f} s in {place.actor}, after {one_line(place.after)}"
-    return shortened(line[:-PLACE_END_LENGTH], WIDTH_MAX - PLACE_END_LENGTH) + line[-PLACE_END_LENGTH:]
+    return f"at {place.at_ns / SECOND_NS:.6f} s in {place.actor}, after {one_line(place.after)}"
 
 
 class CampaignSummary:
