@@ -1,4 +1,7 @@
-"""The processes that run seeds. Each turn of a job gets a new fork, so no mutant leaves a trace in another job."""
+"""The processes that run seeds.
+
+Each turn of a job gets a new fork with its own temporary folder, so no mutant leaves a trace in another job.
+"""
 
 from __future__ import annotations
 
