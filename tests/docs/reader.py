@@ -18,6 +18,8 @@ TIMEOUT_S = 600
 
 _FILE = re.compile(r"# (\S+\.\w+)(, continued)?\n")
 _PROMPT = re.compile(r"^(\w*)\$ ", re.MULTILINE)
+_SECONDS = re.compile(r"\d+\.\d+s\b( \(\d+:\d\d:\d\d\))?")
+"""A duration. From a minute on, pytest repeats it in brackets."""
 
 
 def edit(example: Example, folder: Path) -> None:
@@ -60,7 +62,7 @@ def fits(shown: str, said: str) -> bool:
 
 
 def _plain(text: str) -> list[str]:
-    return [" ".join(line.split()) for line in masked(re.sub(r"\d+\.\d+s\b", "Ts", text)).splitlines()]
+    return [" ".join(line.split()) for line in masked(_SECONDS.sub("Ts", text)).splitlines()]
 
 
 class Reader:
