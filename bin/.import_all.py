@@ -1,7 +1,7 @@
 """Imports every module of zactor, for `configs/Containerfile`.
 
-The image has no bytecode for its larger libraries. These imports write it again, but only for the modules that zactor
-uses. They also stop the build if a library is broken.
+The image has no bytecode for zactor and its larger libraries. These imports write it again, but only for the modules
+that zactor uses. They also stop the build if a library is broken.
 """
 
 from __future__ import annotations
