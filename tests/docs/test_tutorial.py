@@ -91,6 +91,7 @@ def test_every_line_with_three_computers(tmp_path, monkeypatch):
 
 def test_the_reader_notices_other_output_and_a_diff_that_does_not_fit():
     assert fits("...\nready in 0.1 s\na ... c\n", "one\ntwo\nready  in 2.5 s\na b c")
+    assert fits("2 passed in 0.50s\n", "2 passed in 61.25s (0:01:01)\n")
     assert not fits("...\n48\n", "148\n")
     assert not fits("", "an error\n")
     assert patched("a\nb\n", "-a\n+A\n\n b\n+c\n") == "A\nb\nc\n"
