@@ -56,7 +56,10 @@ def translated(history: HistoryFile, model: str | None) -> HistoryFile:
         for each in operations:
             if each.call.function in ("write", "put", "append", "enqueue"):
                 raise WrongOperation(each, "has no value, nor has any other operation; name that field `value`")
-    return replace(history, model=name, operations=[replace(each, call=_call_of(each, name)) for each in operations])
+    # A total may equal the amount by chance, so one other answer decides for all adds.
+    has_totals = any(each.call.function == "add" and _result_of(each.call) is not None for each in operations)
+    operations = [replace(each, call=_call_of(each, name, has_totals=has_totals)) for each in operations]
+    return replace(history, model=name, operations=operations)
 
 
 def _with_keys(operations: list[Operation]) -> list[Operation]:
@@ -149,7 +152,14 @@ def _model_for(operations: Sequence[Operation]) -> str:
     return name
 
 
-def _call_of(operation: Operation, model: str) -> Call:
+def _result_of(call: Call) -> Any:
+    """Return the answered value, or None if it only repeats the invoked value. `false` does not repeat 0."""
+    (value,) = call.arguments
+    is_repeated = call.result == value and isinstance(call.result, bool) == isinstance(value, bool)
+    return None if is_repeated else call.result
+
+
+def _call_of(operation: Operation, model: str, *, has_totals: bool) -> Call:
     """Return the call of an operation in the form of a model. Raises `WrongOperation`."""
     call = operation.call
     (value,) = call.arguments
@@ -164,7 +174,7 @@ def _call_of(operation: Operation, model: str) -> Call:
         value = None if call.function == "put" and value == "" else value
     if call.function in _WITHOUT_ARGUMENT:
         return replace(call, arguments=())
-    result = None if call.result == value else call.result
+    result = call.result if has_totals else _result_of(call)
     is_completed = isinstance(value, tuple) and isinstance(result, tuple)  # as with a version that the store has chosen
     if is_completed or (call.function in ("cas", "acquire", "release") and not isinstance(result, bool | None)):
         raise WrongOperation(operation, f"is `{call}`; expected its own value as the result", is_of_result=True)
