@@ -113,3 +113,87 @@ def test_the_value_of_a_removed_type_is_refused(holder, lost, rest, monkeypatch)
     assert read_changed(new, money, shapes, Migration(shapes, "", is_upgrade=False)).held == Money(5)
     with pytest.raises(ShapeMismatch, match=r"Holder\.held"):
         read_changed(new, other, shapes, Migration(shapes, "", is_upgrade=False))
+
+
+@pytest.fixture
+def define(monkeypatch):
+    def defined(name, fields=(("cents", int),), **options):
+        kind = msgspec.defstruct(name, fields, module=__name__, **options)
+        monkeypatch.setitem(globals(), name, kind)
+        return kind
+
+    return defined
+
+
+@pytest.fixture(params=["field", "list in a field", "answer"])
+def store(request, define):
+    """Store a value with its type, and return a function that reads it with another type."""
+
+    def placed(kind):
+        if request.param == "answer":
+            return kind
+        return define("Holder", [("held", kind if request.param == "field" else list[kind])])
+
+    def stored(value, kind):
+        old = placed(kind)
+        if request.param != "answer":
+            value = old(value if request.param == "field" else [value])
+        shapes = shapes_of(classes_in_type(old))
+        body = encoded(packed(value, old))
+
+        def read(kind):
+            found = read_changed(placed(kind), body, shapes, Migration(shapes, "", is_upgrade=False))
+            if request.param == "answer":
+                return found
+            return found.held if request.param == "field" else found.held[0]
+
+        return read
+
+    return stored
+
+
+@pytest.mark.parametrize("array_like", [False, True])
+@pytest.mark.parametrize("tag", [True, str.lower])
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_refund_never_becomes_the_charge_that_stays(array_like, tag, is_deleted, define, store, monkeypatch):
+    charge, refund = (define(name, tag=tag, array_like=array_like) for name in ("Charge", "Refund"))
+    read_charge, read_refund = (store(each(500), charge | refund) for each in (charge, refund))
+    if is_deleted:
+        monkeypatch.delitem(globals(), "Refund")
+
+    assert read_charge(charge) == charge(500)
+    with pytest.raises(ShapeMismatch, match="Refund" if is_deleted else "Charge"):
+        read_refund(charge)
+
+
+def test_a_class_that_stays_may_get_a_new_name_and_tag(define, store, monkeypatch):
+    charge, refund = (define(name, tag=True) for name in ("Charge", "Refund"))
+    read = store(charge(500), charge | refund)
+    payment = define("Payment", tag=True)
+    monkeypatch.setitem(globals(), "Charge", payment)
+
+    assert read(payment) == payment(500)
+
+
+@pytest.mark.parametrize("lost", [int, str, date, Shade, Right, Weight, list[int], dict[str, int]])
+@pytest.mark.parametrize("was_array", [False, True])
+def test_a_class_that_stays_may_change_its_form(lost, was_array, define, store):
+    old = define("Charge", array_like=was_array)
+    read = store(old(500), old | lost)
+    new = define("Charge", array_like=not was_array)
+
+    assert read(new) == new(500)
+
+
+def test_an_array_of_a_removed_class_is_no_map_of_another(store):
+    with pytest.raises(ShapeMismatch, match="Money"):
+        store(Point(1, 2), Money | Point)(Money)
+
+
+def test_a_tag_tells_the_class_that_the_answer_still_has_elsewhere(define):
+    charge, refund = (define(name, tag=True) for name in ("Charge", "Refund"))
+    shapes = shapes_of([charge, refund])
+    body = encoded(packed((refund(1), refund(2)), tuple[charge | refund, refund]))
+
+    with pytest.raises(ShapeMismatch, match="is not a Charge"):
+        read_changed(tuple[charge, refund], body, shapes, Migration(shapes, "", is_upgrade=False))

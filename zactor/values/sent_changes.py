@@ -39,6 +39,12 @@ OmittedDefaults: TypeAlias = dict[str, dict[str, bytes]]
 _WITH_ONE_FORM = ("struct", "dataclass", "named tuple")
 """The sorts of classes that are either a map or an array. The dump of a model may be anything."""
 
+_SCALARS = {"NoneType", "UnsetType", "Literal", "bool", "int", "float", "bytes", "bytearray", "str"}
+_TEXTS = {"date", "time", "datetime", "timedelta", "UUID", "Decimal", "Path", "PurePath", "Ref"}
+_NEVER_ARRAYS = _SCALARS | _TEXTS | {"dict", "Mapping"}
+_NEVER_MAPS = _SCALARS | _TEXTS | {"list", "tuple", "set", "frozenset", "Sequence"}
+"""Standard types, by the names that they have in stored shapes."""
+
 
 @functools.lru_cache(maxsize=4096)
 def classes_in_type(annotation: Any) -> frozenset[type]:
@@ -101,6 +107,7 @@ class _ChangedReader:
 
     def __init__(self, annotation: Any, shapes: Shapes, migration: Migration, omitted: OmittedDefaults) -> None:
         self._leaves = reader_of(annotation)
+        self._declared = classes_in_type(annotation)
         self._migration = migration
         self._shapes = shapes
         self._omitted = omitted
@@ -134,8 +141,7 @@ class _ChangedReader:
         if len(classes := set(map(type, described.members.values()))) == 1 and classes <= self._old_names.keys():
             described = describe_type(*classes)  # a `Literal` of members has their values
         if has_shape(described.own) and not is_shipped(described.own):
-            may_be_of_lost_arm = old_type in self._narrowed and described.sort in _WITH_ONE_FORM
-            if may_be_of_lost_arm and not (self._has_parts_of(described, plain) and _has_form_of(described, plain)):
+            if described.sort in _WITH_ONE_FORM and self._is_of_lost_arm(described, plain, old_type):
                 self._note_lost_class()
                 raise _OtherType(f"is not a {described.own.__name__}")
             return self._object(described, plain, is_dump=is_dump)
@@ -191,6 +197,36 @@ class _ChangedReader:
             with contextlib.suppress(_OtherType):
                 return self.value(arm, plain, old_type, is_dump=is_dump)
         raise _OtherType("matches none of its declared types")
+
+    def _is_of_lost_arm(self, described: TypeDescription, plain: Any, old_type: str) -> bool:
+        """Return whether a part does not look like its class, and another type of an old union may have written it.
+
+        The looks alone do not decide, since the class may have had another form or tag, which no shape records.
+        """
+        if (old_name := self._old_names.get(generic_of(described.own))) is None:
+            return False  # `_object` refuses it
+        name = _short_name(old_name)
+        tag = _stored_tag(described.own, plain, self._shapes[old_name])
+        has_other_tag = tag is not None and tag not in _tags_of(described.own, old_name)
+        if not has_other_tag and self._has_parts_of(described, plain) and _has_form_of(described, plain):
+            return False
+        if has_other_tag and any(tag in _tags_of(*each) for each in self._old_names.items()):
+            return True
+        if name in _names_in(old_type):
+            rivals = _arms_in(old_type) - {name} if old_type in self._narrowed else set()
+        else:  # no shape has the text of this type, as for an answer, or behind an alias
+            unused = (each for kind, each in self._old_names.items() if kind not in self._declared)
+            rivals = set(map(_short_name, [*self._gone, *unused]))
+        return any(self._may_have_written(rival, plain) for rival in rivals)
+
+    def _may_have_written(self, name: str, plain: Any) -> bool:
+        """Return False if the old type of this name cannot have written a map or an array."""
+        old = next((shape for each, shape in self._shapes.items() if _short_name(each) == name), None)
+        if old is None:
+            return name not in (_NEVER_MAPS if isinstance(plain, dict) else _NEVER_ARRAYS)
+        if old.sort in ("enum", "flag"):
+            return _member_value(old, plain) in map(loads, old.members.values())
+        return "model" not in old.sort or isinstance(plain, dict) or "root" in old.fields
 
     def _has_parts_of(self, arm: TypeDescription, plain: Any) -> bool:
         """Return False if the keys, the length or the value of a part speak against an arm of its union."""
@@ -300,6 +336,34 @@ def _has_form_of(arm: TypeDescription, plain: Any) -> bool:
 
 def _names_in(text: str) -> set[str]:
     return set(re.findall(r"\w+", text))
+
+
+def _arms_in(text: str) -> set[str]:
+    """Return the names of the types that stand in a union, at any depth: `list[A | set[B]]` has `A` and `set`."""
+    levels = []
+    while innermost := re.search(r"\[[^\[\]]*\]", text):
+        levels.append(innermost[0])
+        text = text.replace(innermost[0], "")
+    return {name for level in (*levels, text) for name in re.findall(r"\w+(?= \|)|(?<=\| )\w+", level)}
+
+
+def _short_name(name: str) -> str:
+    """Return the name that a class such as `shop:Order.Line` has in the text of a type."""
+    return name.replace(":", ".").rpartition(".")[2]
+
+
+def _tags_of(kind: type, old_name: str) -> list[object]:
+    """Return the present tag of a class, and the tag that `tag=True` gave it under its old name."""
+    by_name = old_name.partition(":")[2]
+    return [by_name] if (tag := tag_of(kind)) is None else [by_name, tag.value]
+
+
+def _stored_tag(kind: Any, plain: Any, old: Shape) -> Any:
+    """Return the tag that a part has beside the old fields of a class, or None."""
+    if isinstance(plain, list | tuple):
+        return plain[0] if len(plain) > len(old.fields) else None
+    tag = tag_of(kind)
+    return plain.get(tag.field) if tag and isinstance(plain, dict) and tag.field not in old.fields else None
 
 
 def _dumped_collection(described: TypeDescription, items: Any) -> Any:
