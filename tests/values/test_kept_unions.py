@@ -4,14 +4,14 @@ import enum
 import itertools
 from dataclasses import dataclass
 from datetime import date
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 import pydantic
 import pytest
 from typing_extensions import TypedDict
 
-from zactor.values.changes import Migration, ShapeMismatch, shapes_of
+from zactor.values.changes import Migration, ShapeMismatch, classes_named_in, shapes_of
 from zactor.values.codec import encoded, packed
 from zactor.values.sent_changes import classes_in_type, read_changed
 
@@ -25,6 +25,11 @@ class Money:
 
 class Weight(pydantic.BaseModel):
     grams: int
+
+
+class Parcel(pydantic.BaseModel):
+    grams: int
+    address: str
 
 
 class Point(NamedTuple):
@@ -138,8 +143,8 @@ def store(request, define):
         old = placed(kind)
         if request.param != "answer":
             value = old(value if request.param == "field" else [value])
-        shapes = shapes_of(classes_in_type(old))
         body = encoded(packed(value, old))
+        shapes = shapes_of(classes_in_type(old) | classes_named_in(body))
 
         def read(kind):
             found = read_changed(placed(kind), body, shapes, Migration(shapes, "", is_upgrade=False))
@@ -153,7 +158,7 @@ def store(request, define):
 
 
 @pytest.mark.parametrize("array_like", [False, True])
-@pytest.mark.parametrize("tag", [True, str.lower])
+@pytest.mark.parametrize("tag", [True, str.lower, ["Charge", "Refund"].index])
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_a_refund_never_becomes_the_charge_that_stays(array_like, tag, is_deleted, define, store, monkeypatch):
     charge, refund = (define(name, tag=tag, array_like=array_like) for name in ("Charge", "Refund"))
@@ -166,10 +171,11 @@ def test_a_refund_never_becomes_the_charge_that_stays(array_like, tag, is_delete
         read_refund(charge)
 
 
-def test_a_class_that_stays_may_get_a_new_name_and_tag(define, store, monkeypatch):
-    charge, refund = (define(name, tag=True) for name in ("Charge", "Refund"))
+@pytest.mark.parametrize("tag", [True, str.lower])
+def test_a_class_that_stays_may_get_a_new_name_and_tag(tag, define, store, monkeypatch):
+    charge, refund = (define(name, tag=tag) for name in ("Charge", "Refund"))
     read = store(charge(500), charge | refund)
-    payment = define("Payment", tag=True)
+    payment = define("Payment", tag=tag)
     monkeypatch.setitem(globals(), "Charge", payment)
 
     assert read(payment) == payment(500)
@@ -197,3 +203,36 @@ def test_a_tag_tells_the_class_that_the_answer_still_has_elsewhere(define):
 
     with pytest.raises(ShapeMismatch, match="is not a Charge"):
         read_changed(tuple[charge, refund], body, shapes, Migration(shapes, "", is_upgrade=False))
+
+
+@pytest.mark.parametrize("is_optional", [False, True])
+def test_an_object_that_names_its_removed_class_is_refused(is_optional, define, store):
+    paid = define("Paid", [("cents", int, 0)])
+    declined = define("Declined", [("reason", str)])
+    rest = paid | None if is_optional else paid
+
+    assert store(paid(5), rest | declined)(rest) == paid(5)
+    with pytest.raises(ShapeMismatch, match="Declined"):
+        store(declined("no funds"), rest | declined)(rest)
+
+
+def test_the_dump_of_a_removed_model_does_not_lose_its_further_field(monkeypatch):
+    old = model(held=Weight | Parcel)
+    monkeypatch.setitem(globals(), "Holder", old)
+    shapes = shapes_of(classes_in_type(old))
+    weight, parcel = (encoded(packed(old(held=each), old)) for each in (Weight(grams=5), Parcel(grams=5, address="a")))
+    new = model(held=Weight)
+    monkeypatch.setitem(globals(), "Holder", new)
+
+    assert read_changed(new, weight, shapes, Migration(shapes, "", is_upgrade=False)).held == Weight(grams=5)
+    with pytest.raises(ShapeMismatch, match=r"Holder\.held"):
+        read_changed(new, parcel, shapes, Migration(shapes, "", is_upgrade=False))
+
+
+@pytest.mark.parametrize(("old_type", "new_type", "value"), [(Any, Any, Money(1)), (int | Money, int, 1)])
+def test_a_class_in_a_field_does_not_keep_its_holder_from_changing_its_form(old_type, new_type, value, define, store):
+    old = define("Charge", [("amount", old_type)], array_like=True)
+    read = store(old(value), old)
+    new = define("Charge", [("amount", new_type)])
+
+    assert read(new) == new(value)

@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import enum
 import functools
-import re
 from typing import Any, TypeAlias
 
 import msgspec
@@ -21,6 +20,7 @@ from zactor.values.changes import Migration, Shape, ShapeMismatch, Shapes, are_c
 from zactor.values.classes import class_named, generic_of, has_shape, is_shipped
 from zactor.values.comparing import fits
 from zactor.values.fields import tag_of
+from zactor.values.lost_arms import LostArms, has_choice, names_in
 from zactor.values.packing import packed
 from zactor.values.plain import PLAIN, UNDECODABLE, encoded, extension, unchanged
 from zactor.values.reading import OBJECTS, concrete, reader_of
@@ -38,12 +38,6 @@ OmittedDefaults: TypeAlias = dict[str, dict[str, bytes]]
 
 _WITH_ONE_FORM = ("struct", "dataclass", "named tuple")
 """The sorts of classes that are either a map or an array. The dump of a model may be anything."""
-
-_SCALARS = {"NoneType", "UnsetType", "Literal", "bool", "int", "float", "bytes", "bytearray", "str"}
-_TEXTS = {"date", "time", "datetime", "timedelta", "UUID", "Decimal", "Path", "PurePath", "Ref"}
-_NEVER_ARRAYS = _SCALARS | _TEXTS | {"dict", "Mapping"}
-_NEVER_MAPS = _SCALARS | _TEXTS | {"list", "tuple", "set", "frozenset", "Sequence"}
-"""Standard types, by the names that they have in stored shapes."""
 
 
 @functools.lru_cache(maxsize=4096)
@@ -75,7 +69,7 @@ def read_changed(
 
     Raises `ShapeMismatch` if a change of a class would lose a part or its meaning, and else ValueError for a bad value.
     """
-    reader = _ChangedReader(annotation, shapes, migration, omitted or {})
+    reader = _ChangedReader(annotation, body, shapes, migration, omitted or {})
     try:
         value = reader.value(
             describe_type(annotation), msgspec.msgpack.decode(body, ext_hook=reader.extension), "", is_dump=False
@@ -105,24 +99,21 @@ class _ChangedReader:
     error about the old class, which is more useful than the error about the part.
     """
 
-    def __init__(self, annotation: Any, shapes: Shapes, migration: Migration, omitted: OmittedDefaults) -> None:
+    def __init__(
+        self, annotation: Any, body: bytes, shapes: Shapes, migration: Migration, omitted: OmittedDefaults
+    ) -> None:
         self._leaves = reader_of(annotation)
-        self._declared = classes_in_type(annotation)
         self._migration = migration
         self._shapes = shapes
         self._omitted = omitted
-        self._old_names: dict[type, str] = {}
-        self._gone: list[str] = []
-        self._narrowed: set[str] = set()  # the old types that have lost an arm of a union
-        self.lost_class = ""
+        classes: dict[str, type | None] = dict.fromkeys(shapes)
         for name in shapes:
-            kind = None
             with contextlib.suppress(Exception):  # the class's module may fail to import
-                kind = class_named(*name.split(":"))
-            if kind is None:
-                self._gone.append(name)
-            else:
-                self._old_names[kind] = name
+                classes[name] = class_named(*name.split(":"))
+        self._old_names = {kind: name for name, kind in classes.items() if kind is not None}
+        self._gone = [name for name, kind in classes.items() if kind is None]
+        self._lost_arms = LostArms(body, shapes, classes, classes_in_type(annotation))
+        self.lost_class = ""
 
     def extension(self, code: int, content: memoryview) -> Any:
         """Decode a msgpack extension. One in the stored form names its classes, so the `Migration` reads it."""
@@ -132,8 +123,13 @@ class _ChangedReader:
 
     def value(self, described: TypeDescription, plain: Any, old_type: str, *, is_dump: bool) -> Any:
         """Convert a part to its present type. `old_type` is the text of the old type; `is_dump` is True in a model."""
-        if described.sort == "any" or not (plain.__class__ in PLAIN or plain.__class__ in (list, tuple, dict)):
-            return plain  # `extension` has made this value already
+        if described.sort == "any":
+            return plain
+        if not (plain.__class__ in PLAIN or plain.__class__ in (list, tuple, dict)):  # `extension` has made it already
+            arms = [arm.own for arm in described.arms]
+            if self._lost_arms.has_made(plain, arms, old_type) and not fits(described.annotation, plain):
+                raise _OtherType(f"is a {type(plain).__name__}, and not a {type_text(described.kind)}")
+            return plain
         if described.sort == "union":
             return self._of_union(described.arms, plain, old_type, is_dump=is_dump)
         if plain is None and described.own is not type(None) and not described.members:
@@ -141,7 +137,7 @@ class _ChangedReader:
         if len(classes := set(map(type, described.members.values()))) == 1 and classes <= self._old_names.keys():
             described = describe_type(*classes)  # a `Literal` of members has their values
         if has_shape(described.own) and not is_shipped(described.own):
-            if described.sort in _WITH_ONE_FORM and self._is_of_lost_arm(described, plain, old_type):
+            if self._is_of_lost_arm(described, plain, old_type):
                 self._note_lost_class()
                 raise _OtherType(f"is not a {described.own.__name__}")
             return self._object(described, plain, is_dump=is_dump)
@@ -176,9 +172,9 @@ class _ChangedReader:
         """Convert a part to the first type of a union that takes it. The types that the old union had come first."""
         if plain is None and any(arm.own is type(None) for arm in arms):
             return None
-        old_names = _names_in(old_type)  # the union may stand within a collection
+        old_names = names_in(old_type)  # the union may stand within a collection
         # The dump of a dataclass may have other keys than its fields, so the keys count only if there was a choice.
-        had_choice = _has_choice(old_type)
+        had_choice = has_choice(old_type)
         suitable = [
             arm
             for arm in arms
@@ -186,7 +182,7 @@ class _ChangedReader:
         ]
 
         def rank(arm: TypeDescription) -> tuple[bool, ...]:
-            is_old = _names_in(type_text(arm.kind)) <= old_names
+            is_old = names_in(type_text(arm.kind)) <= old_names
             # Outside of a dump, a union with two maps or two arrays has its objects in the stored form.
             container = dict if arm.sort == "typed dict" else arm.own
             is_plain = is_old and had_choice and not is_dump and container is type(plain)
@@ -199,34 +195,11 @@ class _ChangedReader:
         raise _OtherType("matches none of its declared types")
 
     def _is_of_lost_arm(self, described: TypeDescription, plain: Any, old_type: str) -> bool:
-        """Return whether a part does not look like its class, and another type of an old union may have written it.
-
-        The looks alone do not decide, since the class may have had another form or tag, which no shape records.
-        """
-        if (old_name := self._old_names.get(generic_of(described.own))) is None:
-            return False  # `_object` refuses it
-        name = _short_name(old_name)
-        tag = _stored_tag(described.own, plain, self._shapes[old_name])
-        has_other_tag = tag is not None and tag not in _tags_of(described.own, old_name)
-        if not has_other_tag and self._has_parts_of(described, plain) and _has_form_of(described, plain):
+        old_name = self._old_names.get(generic_of(described.own))
+        if old_name is None or described.sort not in (*_WITH_ONE_FORM, "model"):
             return False
-        if has_other_tag and any(tag in _tags_of(*each) for each in self._old_names.items()):
-            return True
-        if name in _names_in(old_type):
-            rivals = _arms_in(old_type) - {name} if old_type in self._narrowed else set()
-        else:  # no shape has the text of this type, as for an answer, or behind an alias
-            unused = (each for kind, each in self._old_names.items() if kind not in self._declared)
-            rivals = set(map(_short_name, [*self._gone, *unused]))
-        return any(self._may_have_written(rival, plain) for rival in rivals)
-
-    def _may_have_written(self, name: str, plain: Any) -> bool:
-        """Return False if the old type of this name cannot have written a map or an array."""
-        old = next((shape for each, shape in self._shapes.items() if _short_name(each) == name), None)
-        if old is None:
-            return name not in (_NEVER_MAPS if isinstance(plain, dict) else _NEVER_ARRAYS)
-        if old.sort in ("enum", "flag"):
-            return _member_value(old, plain) in map(loads, old.members.values())
-        return "model" not in old.sort or isinstance(plain, dict) or "root" in old.fields
+        has_own_form = self._has_parts_of(described, plain) and _has_form_of(described, plain)
+        return self._lost_arms.has_written(plain, old_name, old_type, has_own_form=has_own_form)
 
     def _has_parts_of(self, arm: TypeDescription, plain: Any) -> bool:
         """Return False if the keys, the length or the value of a part speak against an arm of its union."""
@@ -287,8 +260,7 @@ class _ChangedReader:
             present = described.type_of(new_names.get(field, field))
             old_type = old.type_of(field)
             new_type = shape_of(generic_of(own)).type_of(new_names.get(field, field))
-            if _has_choice(old_type) and (self._gone or _names_in(old_type) - _names_in(new_type)):
-                self._narrowed.add(old_type)
+            self._lost_arms.note_field(old_type, new_type)
             try:
                 fields[field] = self.value(present, item, old_type, is_dump=is_dump)
             except _OtherType as problem:
@@ -325,45 +297,8 @@ class _ChangedReader:
             self.lost_class = str(problem)
 
 
-def _has_choice(text: str) -> bool:
-    """Return whether the text of a type has a union of more than one type and None."""
-    return text.count("|") > text.count("NoneType")
-
-
 def _has_form_of(arm: TypeDescription, plain: Any) -> bool:
     return arm.sort not in _WITH_ONE_FORM or arm.is_positional == isinstance(plain, list | tuple)
-
-
-def _names_in(text: str) -> set[str]:
-    return set(re.findall(r"\w+", text))
-
-
-def _arms_in(text: str) -> set[str]:
-    """Return the names of the types that stand in a union, at any depth: `list[A | set[B]]` has `A` and `set`."""
-    levels = []
-    while innermost := re.search(r"\[[^\[\]]*\]", text):
-        levels.append(innermost[0])
-        text = text.replace(innermost[0], "")
-    return {name for level in (*levels, text) for name in re.findall(r"\w+(?= \|)|(?<=\| )\w+", level)}
-
-
-def _short_name(name: str) -> str:
-    """Return the name that a class such as `shop:Order.Line` has in the text of a type."""
-    return name.replace(":", ".").rpartition(".")[2]
-
-
-def _tags_of(kind: type, old_name: str) -> list[object]:
-    """Return the present tag of a class, and the tag that `tag=True` gave it under its old name."""
-    by_name = old_name.partition(":")[2]
-    return [by_name] if (tag := tag_of(kind)) is None else [by_name, tag.value]
-
-
-def _stored_tag(kind: Any, plain: Any, old: Shape) -> Any:
-    """Return the tag that a part has beside the old fields of a class, or None."""
-    if isinstance(plain, list | tuple):
-        return plain[0] if len(plain) > len(old.fields) else None
-    tag = tag_of(kind)
-    return plain.get(tag.field) if tag and isinstance(plain, dict) and tag.field not in old.fields else None
 
 
 def _dumped_collection(described: TypeDescription, items: Any) -> Any:
