@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from os.path import commonprefix
 
 from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.request.delays import DOUBT_NS
@@ -71,7 +70,10 @@ def shared_answer(row: WaterfallRow) -> str | None:
 def shared_node(row: WaterfallRow) -> str:
     """Return the target of all messages that a row counts, or a pattern such as `clerk/*`."""
     nodes = sorted({each.hop.target for each in counted_by(row)})
-    return nodes[0] if len(nodes) == 1 else f"{commonprefix(nodes)}*"  # noqa: RUF071 - these are no paths
+    prefix = nodes[0]
+    while not nodes[-1].startswith(prefix):
+        prefix = prefix[:-1]
+    return prefix if len(nodes) == 1 else f"{prefix}*"
 
 
 def counted_by(row: WaterfallRow) -> list[TracedMessage]:
