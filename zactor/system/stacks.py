@@ -18,6 +18,7 @@ _PYTHON_FOLDER = re.__file__.removesuffix("re/__init__.py")
 # zactor may be installed at another path on the host that has written a stack.
 _NOT_OF_USERS = re.compile(r"^<|/zactor/(kernel/|live/|stateful/|classes/|actor\.py|context\.py)")
 _THREAD = re.compile(r"(Current thread|Thread) 0x[0-9a-f]+.*\(most recent call first\)")
+_OF_C_STACK = ("Current thread's C stack trace", '  Binary file "')  # from Python 3.14 on, after the last thread
 _CALL = re.compile(r' +File "(.*)", line (\d+),? in (.*)')
 
 
@@ -65,8 +66,14 @@ def calls_in(lines: Iterable[str]) -> list[StackCall]:
 
 def is_filler(line: str) -> bool:
     """Return whether a printed line is empty, or is a part of a dump that names no code of the user."""
-    calls = calls_in([line])
-    return not users_calls(calls) if calls else not line.strip() or bool(_THREAD.match(line))
+    if calls := calls_in([line]):
+        return not users_calls(calls)
+    return not line.strip() or bool(_THREAD.match(line)) or line.startswith(_OF_C_STACK)
+
+
+def begins_current_thread(line: str) -> bool:
+    """Return whether a line of a dump stands above the Python calls of the thread that got the signal."""
+    return any(each.is_current for each in dumped_threads([line]))
 
 
 def dumped_threads(lines: Iterable[str]) -> list[DumpedThread]:

@@ -44,7 +44,7 @@ from zactor.kernel.formats.work import ActorWork
 from zactor.live.logs import PRINTED
 from zactor.plugins.registry import did_you_mean
 from zactor.system.exit_codes import is_reported_failure
-from zactor.system.stacks import FATAL, is_filler
+from zactor.system.stacks import FATAL, begins_current_thread, is_filler
 from zactor.units import format_duration
 from zactor.values.event_names import FAILURE_EVENTS, own_name
 from zactor.values.text import harmless, one_line
@@ -298,7 +298,7 @@ def _with_printed(printed: list[Event], event: Event) -> list[Event]:
     if FATAL in event["text"]:
         return [event]
     if printed and FATAL in printed[0]["text"] and stamp_of(event) == stamp_of(printed[0]):
-        if event["text"].startswith("Current thread"):  # the threads before it have not crashed
+        if begins_current_thread(event["text"]):  # the threads before it have not crashed
             return [printed[0], event]
         return printed if len(printed) == PRINTED_KEPT else [*printed, event]
     return [*printed, event][-PRINTED_KEPT:]
