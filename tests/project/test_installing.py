@@ -193,7 +193,7 @@ def test_an_installed_zactor_runs_the_tour_the_recipes_and_the_tutorial(source, 
 def test_with_a_wheel_the_first_program_runs_alone_and_by_up_and_is_made_durable_and_keyed(tmp_path):
     pip = pip_in(sys.executable, tmp_path)
     run(*pip, "install", wheel_by(pip, tmp_path))
-    program, durable = (each for each in examples(ROOT / "README.md") if "# counter.py\n" in each.text)
+    program, _, durable = (each for each in examples(ROOT / "README.md") if "# counter.py\n" in each.text)
     keyed = durable._replace(text=durable.text.replace("True", "True, keyed=True").replace("r):", "r, durable=True):"))
     assert len([line for line in program.text.splitlines()[1:] if line]) <= 15
 
