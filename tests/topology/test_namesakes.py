@@ -131,7 +131,7 @@ nodes:
 @pytest.mark.costly
 @pytest.mark.parametrize(
     ("placement", "options"),
-    [("", ""), (SHARED, ""), (SHARED, ", durable=True")],
+    [("", ""), (SHARED, ""), pytest.param(SHARED, ", durable=True", marks=pytest.mark.platform)],
 )
 def test_a_neighbour_that_imports_a_kind_relatively_gets_its_own_classes(placement, options):
     place = Place()
