@@ -210,6 +210,7 @@ class Trial:
             return "both refuse" if complaint else "only zactor refuses"
         if not is_comparable:
             return "not comparable"
+        complaint = self._replace_empty_folders(complaint, ours, theirs)
         if complaint:
             if case.by == "fsspec" and case.form == "single" and "dangling" in complaint:
                 return "only GNU complains"  # a single file is written as by `open`
@@ -226,6 +227,17 @@ class Trial:
             if not (is_followed and expected in LINKS):
                 assert found == expected, f"{path} is {found!r}, and {expected!r} for GNU"
         return "equal"
+
+    def _replace_empty_folders(self, complaint: str, ours: Tree, theirs: Tree) -> str:
+        """Give GNU's tree each link by which fsspec's copy has replaced an empty folder. Return the other lines."""
+        if self.case.by != "fsspec" or self.case.verb == "mv":
+            return complaint
+        for found in re.finditer("cp: cannot overwrite directory '([^']*)' with non-directory.*\n", complaint):
+            path = os.path.realpath(found[1]).removeprefix(str(self._roots()[1]))
+            if not os.listdir(found[1]) and ours.get(path) in LINKS:
+                theirs[path] = ours[path]
+                complaint = complaint.replace(found[0], "")
+        return complaint
 
     def _check_sources_are_kept(self, after: Tree) -> None:
         """Assert that each source's content is still somewhere. GNU does not promise that."""

@@ -58,6 +58,11 @@ def test_random_operations_do_what_gnu_does_or_are_refused(seed: int) -> None:
     assert verdicts["both refuse"] >= least
 
 
+@needs_gnu
+def test_the_comparison_knows_that_a_link_may_replace_an_empty_folder() -> None:
+    assert run_seed(8691336905) == "equal"
+
+
 # --- commands
 @pytest.mark.parametrize("verb", ["copy", "move"])
 @pytest.mark.parametrize(
