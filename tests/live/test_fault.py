@@ -49,6 +49,10 @@ class Stage:
         """Ask the echo, or the front of it."""
         return self._client.ask(node, word("Say")(text="hello"), timeout_s)
 
+    def hold(self, node: str) -> Awaitable[None]:
+        """Ask for something that the echo does not answer."""
+        return self._client.ask(node, word("Hold")(), PATIENCE_S)
+
     async def again(self, node: str) -> None:
         """Wait until a node answers again. The first ask may fail: by it a lost connection is noticed."""
         async with asyncio.timeout(PATIENCE_S):
@@ -99,8 +103,12 @@ async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
 
 @in_loop
 async def test_who_is_cut_off_from_all_is_lost_to_all_and_found_again(stage: Stage) -> None:
+    asking = asyncio.ensure_future(stage.hold("front"))
+    while await stage.handled() < 3:  # noqa: ASYNC110 - an ask that comes after the loss would wait for the echo
+        await asyncio.sleep(0)
+
     await stage.cut("*")
-    asking = asyncio.ensure_future(stage.say("front"))
+
     with pytest.raises((AskTimeout, ConnectionLost)):
         await stage.say("echo", SILENCE_S)
     with pytest.raises(ActorFailed, match="ConnectionLost: echo"):
