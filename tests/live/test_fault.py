@@ -29,7 +29,6 @@ pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 TOPOLOGY = f"""\
 name: faulty
-peer_timeout: 500ms
 nodes:
   front: {{kind: {kind("Front")}, links: {{echo: echo}}}}
   echo: {{kind: {kind("Echo")}, restart: {{backoff: 10ms..10ms}}}}
@@ -80,10 +79,15 @@ class Stage:
 
 
 @pytest.fixture
+def peer_timeout() -> str:
+    return "500ms"
+
+
+@pytest.fixture
 @contextlib.asynccontextmanager
-async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
+async def stage(tmp_path: Path, peer_timeout: str) -> AsyncIterator[Stage]:
     file = tmp_path / "topology.yaml"
-    file.write_text(TOPOLOGY)
+    file.write_text(f"{TOPOLOGY}peer_timeout: {peer_timeout}\n")
     topology = read.load(file)
     home = Home(tmp_path / "home", topology.name)
     home.make()
@@ -124,6 +128,7 @@ async def test_who_is_cut_off_from_all_is_lost_to_all_and_found_again(stage: Sta
 
 
 @pytest.mark.extra
+@pytest.mark.parametrize("peer_timeout", ["10s"])  # the front must still reach the echo when it is asked
 @in_loop
 async def test_a_cut_from_some_is_none_from_others_and_what_it_lost_does_not_hang_afterwards(stage: Stage) -> None:
     await stage.cut("front", into=False)
