@@ -60,10 +60,12 @@ class Stage:
                     assert await self.say(node) == "hello"
                     return
 
-    async def handled(self) -> int:
-        """The number of messages that the echo has handled."""
-        (actor,) = (await self._client.inspect("echo"))["actors"]
-        return int(actor["handled"])
+    async def until_handled(self, count: int) -> None:
+        """Wait until the echo has handled this many messages after the two asks of the fixture."""
+        while True:
+            (actor,) = (await self._client.inspect("echo"))["actors"]
+            if actor["handled"] >= 2 + count:
+                return
 
     async def cut(self, *others: str, for_s: float = 0.0, **ways: bool) -> None:
         """Cut the echo off."""
@@ -108,8 +110,7 @@ async def stage(tmp_path: Path, peer_timeout: str) -> AsyncIterator[Stage]:
 @in_loop
 async def test_who_is_cut_off_from_all_is_lost_to_all_and_found_again(stage: Stage) -> None:
     asking = asyncio.ensure_future(stage.hold("front"))
-    while await stage.handled() < 3:  # noqa: ASYNC110 - an ask that comes after the loss would wait for the echo
-        await asyncio.sleep(0)
+    await stage.until_handled(1)  # an ask that comes after the loss would wait for the echo
 
     await stage.cut("*")
 
@@ -134,8 +135,7 @@ async def test_a_cut_from_some_is_none_from_others_and_what_it_lost_does_not_han
     await stage.cut("front", into=False)
     asking = asyncio.ensure_future(stage.say("front"))
     assert await stage.say("echo") == "hello"
-    while await stage.handled() < 4:  # noqa: ASYNC110 - its answer to the front is lost then
-        await asyncio.sleep(0)
+    await stage.until_handled(2)  # its answer to the front is lost then
 
     await stage.heal()
 
