@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,6 +17,7 @@ from tests.bench.costs import family
 from tests.bench.harness import Bench, Peer, Row, Scale
 from tests.bench.running import ROOT
 from tests.support.older import RELEASES
+from tests.support.ports import free_port
 from zactor.home.folders import Home
 
 BEFORE = "0.2.0"
@@ -46,7 +46,7 @@ class _Checkout:
 
     async def tour(self) -> float:
         """Return the microseconds of CPU in a second, of the launcher and all processes."""
-        ports = ("--set", f"http_port={_free_port()}", "--set", f"zeromq_port={_free_port()}")
+        ports = ("--set", f"http_port={free_port()}", "--set", f"zeromq_port={free_port()}")
         async with self._launched("tour", *ports) as home:
             await asyncio.sleep(SETTLE_S)
             lock = home.running()
@@ -84,11 +84,6 @@ class _Checkout:
 def _cpu_ns(pid: int) -> int:
     """Read the CPU clock of a process, as clock_getcpuclockid(3) numbers it. The ticks in /proc are too coarse."""
     return time.clock_gettime_ns(~pid << 3 | 2)
-
-
-def _free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
 
 
 @contextlib.asynccontextmanager

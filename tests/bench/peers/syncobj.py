@@ -10,11 +10,12 @@ from __future__ import annotations
 import json
 import multiprocessing
 import random
-import socket
 import sys
 import time
 from multiprocessing.synchronize import Event
 from typing import Any
+
+from tests.support.ports import free_port
 
 MEMBERS = 3
 START_S = 30.0
@@ -82,10 +83,7 @@ def main() -> None:
     _, verb, clients, _connections, keys, size, warm_s, measure_s = sys.argv
     if verb != "put":
         raise SystemExit("it has no linearizable reads")
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(MEMBERS)]
-    names = [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
-    for each in sockets:
-        each.close()
+    names = [f"127.0.0.1:{free_port()}" for _ in range(MEMBERS)]
     processes = multiprocessing.get_context("spawn")
     over = processes.Event()
     members = [

@@ -8,12 +8,13 @@ from __future__ import annotations
 import asyncio
 import importlib.util
 import shutil
-import socket
 import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
+
+from tests.support.ports import free_port
 
 SERVER = shutil.which("temporal")
 MISSING = SERVER is None or importlib.util.find_spec("temporalio") is None
@@ -48,8 +49,7 @@ async def temporal() -> AsyncIterator[Callable[[str, int], Awaitable[int]]]:
 
     from tests.bench.peers.temporal_app import Steps, one
 
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     words = [SERVER, "server", "start-dev", "--port", str(port), *OPTIONS.split()]
     with tempfile.TemporaryDirectory() as folder:
         quiet = {"HOME": folder, "TEMPORAL_VERSION_CHECK_DISABLED": "1", "AWS_EC2_METADATA_DISABLED": "true"}

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import socket
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.live.running import tried, zactor
+from tests.support.ports import free_port
 from zactor import Client
 from zactor.errors import UserError
 from zactor.home.folders import NotRunning
@@ -62,8 +62,7 @@ nodes:
 @pytest.mark.live
 @pytest.mark.extra
 def test_a_rehearsal_is_found_only_by_its_folder_and_leaves_the_real_topology_alone(tmp_path: Path) -> None:
-    with ExitStack() as opened:
-        ports = [opened.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(4)]
+    ports = [free_port() for _ in range(4)]
     (tmp_path / "desk.py").write_text(DESK)
     (tmp_path / "topology.yaml").write_text(SITE.format(*ports, folder=tmp_path))
 

@@ -19,6 +19,7 @@ import httpx
 import pytest
 
 from tests.bench.durable.rows import POSTGRES
+from tests.support.ports import free_port
 from zactor import Client
 
 EXAMPLE = Path(__file__).parents[3] / "configs" / "jobs"
@@ -36,11 +37,6 @@ def wait_for(condition):
     while not condition():
         assert time.monotonic() < deadline_s
         time.sleep(0.2)
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
 
 
 def listens(port):
