@@ -2,6 +2,8 @@
 
 import enum
 import itertools
+import sys
+import types
 from dataclasses import dataclass
 from datetime import date
 from typing import Any, NamedTuple
@@ -236,3 +238,137 @@ def test_a_class_in_a_field_does_not_keep_its_holder_from_changing_its_form(old_
     new = define("Charge", [("amount", new_type)])
 
     assert read(new) == new(value)
+
+
+def shop(monkeypatch, source):
+    """Run a version of a user's module."""
+    module = types.ModuleType("kept_shop")
+    vars(module).update(globals(), __name__=module.__name__)
+    monkeypatch.setitem(sys.modules, module.__name__, module)
+    exec(source, vars(module))
+    return module
+
+
+SORTS = {
+    "dataclass": "@dataclass\nclass {}:",
+    "struct": "class {}(msgspec.Struct):",
+    "array": "class {}(msgspec.Struct, array_like=True):",
+    "named tuple": "class {}(NamedTuple):",
+    "model": "class {}(pydantic.BaseModel):",
+    "typed dict": "class {}(TypedDict):",
+}
+
+
+def item(sort, name="Item"):
+    return f"{SORTS[sort].format(name)}\n    grams: int\n    note: str\nItem = {name}\n"
+
+
+@pytest.fixture
+def deploy(monkeypatch):
+    """Store a value with one version of a module, and return what the next one reads and what it should read."""
+
+    def deployed(before, after, value):
+        old = shop(monkeypatch, before)
+        body = encoded(packed(eval(value, vars(old)), old.Cart))
+        shapes = shapes_of(classes_in_type(old.Cart) | classes_named_in(body))
+        new = shop(monkeypatch, after)
+        found = read_changed(new.Cart, body, shapes, Migration(shapes, "", is_upgrade=False))
+        return repr(found), repr(eval(value, vars(new)))
+
+    return deployed
+
+
+@pytest.mark.parametrize(
+    ("holder", "sort"),
+    [*itertools.product(["struct"], SORTS), *itertools.product(["model"], sorted(SORTS.keys() - {"struct", "array"}))],
+)
+@pytest.mark.parametrize("other", ["Shade", "Weight", "Money", "list[str]"])
+def test_a_renamed_class_keeps_its_place_in_a_union(sort, holder, other, deploy):
+    cart = f"{SORTS[holder].format('Cart')}\n    lines: list[Item | {other}]\n"
+
+    found, wanted = deploy(item(sort) + cart, item(sort, "Product") + cart, "Cart(lines=[Item(grams=5, note='n')])")
+
+    assert found == wanted
+
+
+def test_a_renamed_model_does_not_become_the_dict_beside_it(deploy):
+    cart = "class Cart(pydantic.BaseModel):\n    lines: list[Item | dict[str, Any]]\n"
+
+    found, _ = deploy(item("model") + cart, item("model", "Product") + cart, "Cart(lines=[Item(grams=5, note='n')])")
+
+    assert found == "Cart(lines=[Product(grams=5, note='n')])"
+
+
+@pytest.mark.parametrize("other", ["struct", "array"])
+@pytest.mark.parametrize("name", ["Item", "Product"])
+def test_a_named_tuple_that_becomes_a_dataclass_is_no_shorter_class_with_a_tag(other, name, deploy):
+    cart = f"{SORTS[other].format('Gap')}\n    reason: str\nclass Cart(msgspec.Struct):\n    lines: list[{{}}]\n"
+    before, after = item("named tuple") + cart.format("Item | Gap"), item("dataclass", name) + cart.format("Gap | Item")
+
+    found, wanted = deploy(before, after, "Cart([Item(5, 'n')])")
+
+    assert found == wanted
+
+
+def test_a_private_attribute_does_not_make_a_model_look_like_the_removed_one(deploy):
+    classes = item("model", "Old") + item("model").replace("note: str", "note: str\n    _seen: int = 0")
+    cart = "class Cart(pydantic.BaseModel):\n    line: {}\n"
+    before, after = classes + cart.format("Item | Old"), classes + cart.format("Item")
+
+    found, wanted = deploy(before, after, "Cart(line=Item(grams=5, note='n'))")
+
+    assert found == wanted
+
+
+@pytest.mark.parametrize("array_like", [False, True])
+def test_a_class_may_give_up_the_tag_that_a_class_within_it_has_too(array_like, define, store):
+    line = define("Line", tag="v1", array_like=array_like)
+    fields = [("line", line), ("count", int)]
+    old = define("Order", fields, tag="v1", array_like=array_like)
+    read = store(old(line(5), 2), old)
+    new = define("Order", fields, tag="v2", array_like=array_like)
+
+    assert read(new) == new(line(5), 2)
+
+
+def test_a_class_in_no_union_may_give_up_the_tag_of_a_class_with_the_same_fields(define):
+    refund, old = (define(name, tag="v1") for name in ("Refund", "Charge"))
+    holder = define("Holder", [("charge", old), ("refund", refund)])
+    shapes, body = shapes_of(classes_in_type(holder)), encoded(packed(holder(old(5), refund(2)), holder))
+    new = define("Charge", tag="v2")
+    holder = define("Holder", [("charge", new), ("refund", refund)])
+
+    assert read_changed(holder, body, shapes, Migration(shapes, "", is_upgrade=False)) == holder(new(5), refund(2))
+
+
+def test_a_tagged_struct_is_not_taken_for_the_named_tuple_that_has_become_a_dataclass(deploy):
+    cart = "class Gap(msgspec.Struct, tag=True):\n    reason: str\nclass Cart(msgspec.Struct):\n    line: Item | Gap\n"
+
+    found, wanted = deploy(item("named tuple") + cart, item("dataclass") + cart, "Cart(Gap('sold out'))")
+
+    assert found == wanted
+
+
+def test_a_map_with_fields_that_the_removed_class_lacks_is_of_the_class_that_stays(define, store):
+    old = define("Charge")
+    read = store(old(500), old | Point)
+    new = define("Charge", array_like=True)
+
+    assert read(new) == new(500)
+
+
+def test_a_removed_list_is_no_array_of_a_class_whose_tag_it_lacks(define):
+    charge = define("Charge", tag=True, array_like=True)
+    old = define("Holder", [("held", charge | list[int])])
+    shapes, body = shapes_of(classes_in_type(old)), encoded(packed(old([500]), old))
+
+    with pytest.raises(ShapeMismatch, match=r"Holder\.held"):
+        read_changed(define("Holder", [("held", charge)]), body, shapes, Migration(shapes, "", is_upgrade=False))
+
+
+@pytest.mark.parametrize("array_like", [False, True])
+def test_a_short_list_is_no_object_of_a_class_with_a_tag(array_like, define, store):
+    charge = define("Charge", [("cents", int), ("note", str, "")], tag=True, array_like=array_like)
+
+    with pytest.raises(ShapeMismatch, match="Charge"):
+        store([500], charge | list[int])(charge)

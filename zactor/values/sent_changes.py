@@ -11,6 +11,8 @@ from __future__ import annotations
 import contextlib
 import enum
 import functools
+import re
+import sys
 from typing import Any, TypeAlias
 
 import msgspec
@@ -20,7 +22,7 @@ from zactor.values.changes import Migration, Shape, ShapeMismatch, Shapes, are_c
 from zactor.values.classes import class_named, generic_of, has_shape, is_shipped
 from zactor.values.comparing import fits
 from zactor.values.fields import tag_of
-from zactor.values.lost_arms import LostArms, has_choice, names_in
+from zactor.values.lost_arms import LostArms, dumped_keys, has_choice, names_in, short_name
 from zactor.values.packing import packed
 from zactor.values.plain import PLAIN, UNDECODABLE, encoded, extension, unchanged
 from zactor.values.reading import OBJECTS, concrete, reader_of
@@ -111,6 +113,7 @@ class _ChangedReader:
             with contextlib.suppress(Exception):  # the class's module may fail to import
                 classes[name] = class_named(*name.split(":"))
         self._old_names = {kind: name for name, kind in classes.items() if kind is not None}
+        self._present_names = tuple((short_name(name), kind.__name__) for kind, name in self._old_names.items())
         self._gone = [name for name, kind in classes.items() if kind is None]
         self._lost_arms = LostArms(body, shapes, classes, classes_in_type(annotation))
         self.lost_class = ""
@@ -131,7 +134,7 @@ class _ChangedReader:
                 raise _OtherType(f"is a {type(plain).__name__}, and not a {type_text(described.kind)}")
             return plain
         if described.sort == "union":
-            return self._of_union(described.arms, plain, old_type, is_dump=is_dump)
+            return self._of_union(described, plain, old_type, is_dump=is_dump)
         if plain is None and described.own is not type(None) and not described.members:
             raise _OtherType("is None")
         if len(classes := set(map(type, described.members.values()))) == 1 and classes <= self._old_names.keys():
@@ -168,16 +171,16 @@ class _ChangedReader:
         except (*UNDECODABLE, TypeError):
             raise _OtherType(f"is not a {type_text(annotation)}") from None
 
-    def _of_union(self, arms: tuple[TypeDescription, ...], plain: Any, old_type: str, *, is_dump: bool) -> Any:
+    def _of_union(self, union: TypeDescription, plain: Any, old_type: str, *, is_dump: bool) -> Any:
         """Convert a part to the first type of a union that takes it. The types that the old union had come first."""
-        if plain is None and any(arm.own is type(None) for arm in arms):
+        if plain is None and any(arm.own is type(None) for arm in union.arms):
             return None
-        old_names = names_in(old_type)  # the union may stand within a collection
+        old_names = names_in(_renamed(old_type, union, self._present_names))  # the union may stand within a collection
         # The dump of a dataclass may have other keys than its fields, so the keys count only if there was a choice.
         had_choice = has_choice(old_type)
         suitable = [
             arm
-            for arm in arms
+            for arm in union.arms
             if self._suits(arm.own, plain, by_keys=is_dump and (had_choice or type_text(arm.kind) not in old_names))
         ]
 
@@ -187,7 +190,8 @@ class _ChangedReader:
             container = dict if arm.sort == "typed dict" else arm.own
             is_plain = is_old and had_choice and not is_dump and container is type(plain)
             # The class may have been of another sort, so its form counts less than its parts.
-            return is_old, is_plain, self._has_parts_of(arm, plain), _has_form_of(arm, plain), arm.kind is type(plain)
+            looks = self._has_parts_of(arm, plain), _has_form_of(arm, plain), _has_tag_of(arm.own, plain)
+            return is_old, is_plain, *looks, arm.kind is type(plain)
 
         for arm in sorted(suitable, key=rank, reverse=True):
             with contextlib.suppress(_OtherType):
@@ -212,25 +216,29 @@ class _ChangedReader:
             return isinstance(plain, int) or (isinstance(plain, str) and plain.isdigit())
         if old.sort == "enum":
             return _member_value(old, plain) in map(loads, old.members.values())
-        is_counted = arm.sort in ("dataclass", "named tuple") and isinstance(plain, list | tuple)
-        return not is_counted or len(plain) == len(old.fields)
+        if arm.sort not in _WITH_ONE_FORM or not isinstance(plain, list | tuple):
+            return True
+        is_tagged = tag_of(arm.own) is not None
+        if is_tagged and not _has_tag_of(arm.own, plain):
+            return False
+        missing = len(old.fields) + is_tagged - len(plain)
+        may_be_short = arm.sort == "struct" and arm.is_positional  # msgspec fills in the defaults of its last fields
+        return missing == 0 or (missing > 0 and may_be_short)
 
     def _suits(self, kind: Any, plain: Any, *, by_keys: bool) -> bool:
         """Return whether a part may be an object of `kind`, judged by its tag and by the names of its fields."""
         if not has_shape(kind) or issubclass(kind, enum.Enum) or generic_of(kind) not in self._old_names:
             return True
         old = self._shapes[self._old_names[generic_of(kind)]]
-        if (tag := tag_of(kind)) is not None:
-            if isinstance(plain, dict):  # the class may have had no tag
-                return plain.get(tag.field) == tag.value or plain.keys() == old.fields.keys()
-            return isinstance(plain, list | tuple) and tag.value in plain[:1]
+        if tag_of(kind) is not None:  # the class may have had no tag
+            return _has_tag_of(kind, plain) or (isinstance(plain, dict) and plain.keys() == old.fields.keys())
         if by_keys and old.sort == "fields" and isinstance(plain, dict):  # only a dump has several maps in a union
             return plain.keys() == old.fields.keys()
         if not (is_model(kind) and isinstance(plain, dict)):
             return True
         literals = (name for name, (text, _) in old.fields.items() if text.startswith("Literal[") and name in plain)
         fields = self._fields_of_dump(kind, plain, old)
-        has_fields = fields.keys() >= {name for name in old.fields if name[0] != "_"}
+        has_fields = fields.keys() >= dumped_keys(old)
         return has_fields and all(repr(plain[name]) in old.type_of(name) for name in literals)
 
     def _object(self, described: TypeDescription, plain: Any, *, is_dump: bool) -> Any:
@@ -260,7 +268,7 @@ class _ChangedReader:
             present = described.type_of(new_names.get(field, field))
             old_type = old.type_of(field)
             new_type = shape_of(generic_of(own)).type_of(new_names.get(field, field))
-            self._lost_arms.note_field(old_type, new_type)
+            self._lost_arms.note_field(old_type, _renamed(old_type, present, self._present_names), new_type)
             try:
                 fields[field] = self.value(present, item, old_type, is_dump=is_dump)
             except _OtherType as problem:
@@ -297,8 +305,29 @@ class _ChangedReader:
             self.lost_class = str(problem)
 
 
+@functools.lru_cache(maxsize=4096)
+def _renamed(old_type: str, present: TypeDescription, present_names: tuple[tuple[str, str], ...]) -> str:
+    """Return the text of an old type, with today's names for the classes whose old names are aliases now."""
+    names = dict(present_names)
+    for each in present.walk():
+        if each.sort == "typed dict":  # no stored shape names it
+            module = sys.modules.get(each.own.__module__)
+            aliases = (name for name in names_in(old_type) if getattr(module, name, None) is each.own)
+            names.update(dict.fromkeys(aliases, each.own.__name__))
+    return re.sub(r"\w+", lambda found: names.get(found[0], found[0]), old_type)
+
+
 def _has_form_of(arm: TypeDescription, plain: Any) -> bool:
     return arm.sort not in _WITH_ONE_FORM or arm.is_positional == isinstance(plain, list | tuple)
+
+
+def _has_tag_of(kind: Any, plain: Any) -> bool:
+    """Return whether a part has the tag that a class has today."""
+    if (tag := tag_of(kind)) is None:
+        return False
+    if isinstance(plain, dict):
+        return bool(plain.get(tag.field) == tag.value)
+    return isinstance(plain, list | tuple) and tag.value in plain[:1]
 
 
 def _dumped_collection(described: TypeDescription, items: Any) -> Any:
@@ -311,7 +340,9 @@ def _fields_of_struct(kind: Any, plain: Any, old: Shape) -> dict[str, Any]:
     tag = tag_of(kind)
     if isinstance(plain, list | tuple):
         # An array has no names, so this relies on the order of the fields in the stored shape.
-        had_tag = len(plain) > len(old.fields) or (tag is not None and tag.value in plain[:1])
+        had_tag = len(plain) > len(old.fields) or _has_tag_of(kind, plain)
+        if tag is not None and not had_tag and len(plain) < len(old.fields):
+            raise _OtherType(f"is not a {kind.__name__}")
         return dict(zip(old.fields, plain[1:] if had_tag else plain, strict=False))
     if not isinstance(plain, dict):
         raise _OtherType(f"is not a {kind.__name__}")
