@@ -39,7 +39,7 @@ from zactor.debug.shown import output_after, own_handler, own_message, place_of,
 from zactor.debug.surroundings import RecordedSurroundings, RecordingEnds
 from zactor.debug.turn_inputs import TurnInputs
 from zactor.debug.watch import ChangeWatch
-from zactor.errors import UserError
+from zactor.errors import DiskFailed, UserError
 from zactor.kernel.actors.raised import remember_places
 from zactor.kernel.cell import NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
@@ -409,7 +409,11 @@ class Replay(IdleTap):
         if turn.mail:
             cell.mailbox = deque(self._mail(fed) for fed in turn.mail)
         kernel.hlc -= 1  # the recorded stamp includes the tick that `take_turn` will add
-        kernel.take_turn(cell)
+        if inputs and inputs[0].tag == "disk_failed":
+            kernel.disk_failure = DiskFailed("the disk has failed in the recorded run")
+            kernel.take_last_turn(cell)
+        else:
+            kernel.take_turn(cell)
         if cell.mailbox:
             self._surroundings.end_if_cut()
             left = len(cell.mailbox)
@@ -463,7 +467,7 @@ class Replay(IdleTap):
                     )
                 cell.dispatcher.unqueue(number)
         else:
-            assert what in ("start", "queued"), what  # the turn does these by itself
+            assert what in ("start", "queued", "disk_failed"), what  # the turn does these by itself
 
     def _results(self) -> deque[Any]:
         """Return the queue from which the actor takes the results of its asks and operations."""

@@ -166,6 +166,10 @@ class RecordedSurroundings:
         """Return False: a recorded batch has waited already."""
         return False
 
+    def halts(self, _cell: Cell) -> bool:
+        """Return whether a `DiskFailed` has ended the recorded turn."""
+        return bool(self._answers["halted"])
+
     def was_cancelled(self, _is_in_time: bool) -> bool:
         """Return the recorded result."""
         (was_in_time,) = self.next_answer("timer_cancelled")

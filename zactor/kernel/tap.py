@@ -40,9 +40,9 @@ class Tap(Protocol):
         """Note that the actor will be fed `count` results from `Cell.inputs`. Return `count`."""
 
     def input(self, cell: Cell, kind: str, *values: object) -> None:
-        """Note another input: boot, start, timer, cancel, queued, deferred, child or stop.
+        """Note another input: boot, start, timer, cancel, queued, deferred, child, stop or disk_failed.
 
-        Five more kinds are immediate results of the actor's calls: full, unsent, timer_cancelled, spawned and chance.
+        Six more kinds are immediate results of its calls: full, unsent, timer_cancelled, spawned, chance and halted.
         """
 
     def reading(self, cell: Cell, value: Any) -> Any:

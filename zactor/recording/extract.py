@@ -46,7 +46,7 @@ from zactor.recording.mailbox import RecordedMailbox, each_row
 from zactor.recording.values import LostValue, thaw
 from zactor.values.codec import encoded, exactly
 
-ANSWERS = ("full", "unsent", "timer_cancelled", "spawned", "chance", "clock")
+ANSWERS = ("full", "unsent", "timer_cancelled", "spawned", "chance", "clock", "halted")
 """The tags of inputs that answer a call of the actor at once, within the handler."""
 
 NESTED = ("boot", "stop", "child")

@@ -542,9 +542,13 @@ class Lifecycle:
         if cell.state in ("stopping", "stopped"):
             return
         if isinstance(error, DiskFailed):
+            if self._kernel.disk_failure is None and self._kernel.surroundings.halts(cell):  # the actor's own error
+                self._kernel.disk_failure = error
+                cell.state = "stopping"
+                cell.held = True
             self.end(cell, f"{cell.name}: the disk failed: {error}")
-            return
-        self._supervise(cell, mail, error, starting=where == "on_start")
+        elif self._kernel.disk_failure is None:  # a restart or a stop would call hooks
+            self._supervise(cell, mail, error, starting=where == "on_start")
 
     def _warn_if_unfinished(self, cell: Cell, mail: Mail, error: Refused) -> None:
         """Warn of a handler that a refusal has ended by surprise, such as `DiskFull`, if no asker learns of that.

@@ -32,7 +32,7 @@ from zactor.kernel.formats.timeline import SLEEP, STALL_NS, SYNC
 from zactor.kernel.formats.wire import ENDLESS_NS
 from zactor.message import Message, Opaque, Ref, detached, format_id, no_handler
 from zactor.tracing.current import outgoing
-from zactor.world import Call, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
+from zactor.world import Call, DiskOperation, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -130,7 +130,8 @@ class Waits:
 
         def announce() -> None:
             wait.done = True
-            resume(self._kernel, cell, wait)
+            if self._kernel.disk_failure is None:
+                resume(self._kernel, cell, wait)
 
         return wait, announce
 
@@ -394,7 +395,9 @@ class Waits:
             files = cell.disk.dirty
             for file in [each for each in files if not files[each] and each.rpartition("/")[0] == operation.file]:
                 del files[file]
-        self._kernel.world.begin(wait.id, operation)
+        # A handler that catches the failure of the disk must not write again.
+        if self._kernel.disk_failure is None or not isinstance(operation, DiskOperation):
+            self._kernel.world.begin(wait.id, operation)
         return wait
 
     def call(self, cell: Cell, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Wait:
@@ -494,6 +497,7 @@ class Waits:
         cell = wait.cell
         self._kernel.settle(wait, value, error)
         if isinstance(error, DiskFailed):
+            self._kernel.disk_failure = error
             self._kernel.life.end(cell, f"{cell.name}: the disk failed: {error}")
 
     def _synced(self, sync: _RunningSync, error: BaseException | None) -> None:
@@ -509,6 +513,7 @@ class Waits:
                 cell.inputs.append((None, sync.write_id, error))  # without a `Wait`, the turn calls `tasks.synced`
                 self._kernel.schedule(cell)
         if error is not None:
+            self._kernel.disk_failure = error
             self._kernel.life.end(cell, f"{cell.name}: a sync failed: {error}")
         elif disk.wanted:
             self.commits.append(cell)

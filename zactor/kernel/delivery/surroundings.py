@@ -77,6 +77,9 @@ class Surroundings(Protocol):
     def was_cancelled(self, is_in_time: bool, /) -> bool:
         """Return the result of `Actor.cancel` for a timer. `is_in_time` is what this kernel's timers say."""
 
+    def halts(self, cell: Cell, /) -> bool:
+        """Return whether the `DiskFailed` that an actor has just raised is the one that ends all turns."""
+
     # --- other outputs, only while the kernel has a tap
     def output(self, cell: Cell, kind: str, values: object, /) -> None:
         """Show the tap an output that is neither a message nor an answer, such as a new timer."""
@@ -108,6 +111,12 @@ class RealSurroundings:
         self.fills = Dispatcher.fills
         self.was_cancelled = bool
         self.note_event = events.note_event
+
+    def halts(self, cell: Cell) -> bool:
+        """Show the tap that the turn ends here, and return True."""
+        if self._kernel.tap is not None:
+            self._kernel.tap.input(cell, "halted")
+        return True
 
     def output(self, cell: Cell, kind: str, values: object) -> None:
         """Show the tap a digest of an actor's output: CRC32C of its encoded form."""
