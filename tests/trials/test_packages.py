@@ -1,5 +1,6 @@
 """Installed packages get virtual clocks and random numbers in a simulation, and the same ones in its replay."""
 
+import importlib
 import random
 import re
 import sched
@@ -8,10 +9,13 @@ import time
 
 import pytest
 
+from zactor import Actor, method
 from zactor.cli.main import run
+from zactor.debug.package_readings import UPTIME_NS, PackageReadings
 from zactor.sim.escapes import guarded
 from zactor.sim.heap import WALL_NS
 from zactor.sim.package_world import PackageWorld
+from zactor.testing import Simulated
 
 PACKAGE = """\
 import dataclasses, datetime, functools, random, sched, secrets, time, uuid
@@ -56,11 +60,18 @@ class Stopwatch:
     def __call__(self):
         return self.clock() - self.start
 
+    def by_default(self, clock=time.perf_counter):
+        return clock() - self.start
+
+    def directly(self):
+        return time.monotonic() - self.start
+
 def stopwatch(clock=time.monotonic):
     start = clock()
     return lambda: clock() - start
 
 GLOBAL_OBJECT = Stopwatch()
+NESTED_OBJECTS = {"free": [Stopwatch()]}
 GLOBAL_CLOSURE = stopwatch()
 """
 
@@ -183,7 +194,8 @@ def test_a_clock_that_an_import_has_stored_is_virtual_only_in_the_simulation(wri
         with guarded() as escapes:
             readings = stamps.Stored().read()
 
-        assert (max(readings) < 1e-6, len(set(readings)), escapes) == (True, 8, [])
+        assert all(0 < each - UPTIME_NS / 1e9 < 1e-5 for each in readings)
+        assert (len(set(readings)), escapes) == (8, [])
         assert stamps.Stored.plain is stamps.Stored.static is sched.scheduler().timefunc is time.monotonic
 
 
@@ -191,19 +203,75 @@ def test_the_time_of_an_object_that_an_import_has_made_does_not_jump_back(write)
     import stamps
 
     with guarded():
-        assert stamps.GLOBAL_OBJECT() > 0
+        for watch in (stamps.GLOBAL_OBJECT, stamps.NESTED_OBJECTS["free"][0]):
+            assert 0 < watch() < watch.by_default() < watch.directly() < watch()
         assert stamps.GLOBAL_CLOSURE() > 0
-        assert 0 < stamps.Stopwatch()() < 1e-8
-        assert 0 < stamps.stopwatch()() < 1e-8
+        assert 0 < stamps.Stopwatch()() < 1e-5
+        assert 0 < stamps.stopwatch()() < 1e-5
+
+
+@pytest.mark.parametrize("read", ["__call__", "by_default", "directly"])
+def test_the_test_and_the_actor_get_the_same_time_from_a_stored_clock(write, read):
+    import stamps
+
+    class Timed(Actor):
+        def on_start(self) -> None:
+            self.watch = stamps.Stopwatch()
+
+        @method
+        def elapsed_s(self) -> float:
+            return getattr(self.watch, read)()
+
+    with Simulated(1) as stage:
+        timed = stage.add("timed", Timed)
+        stage.ask(timed, Timed.elapsed_s())
+        stage.run(60)
+        in_test = getattr(stage.actor(timed).watch, read)()
+
+        assert 60 < in_test < stage.ask(timed, Timed.elapsed_s()) < 62
+
+
+def test_a_test_that_sleeps_advances_the_stored_clocks_and_keeps_its_own_real_clock(write):
+    import stamps
+
+    before_ns = time.time_ns()
+    with Simulated(1):
+        watch = stamps.Stopwatch()
+        time.sleep(0.01)
+
+        assert 0.01 < watch() < 0.0101
+        assert time.time_ns() > before_ns
+        assert time.monotonic_ns() < UPTIME_NS
+
+
+def test_a_package_that_stores_no_clock_counts_from_zero_like_the_actors(write, tmp_path):
+    (tmp_path / "site-packages/direct.py").write_text("import time\ndef now(): return time.monotonic_ns()")
+    importlib.invalidate_caches()
+    direct = importlib.import_module("direct")
+    del sys.modules["direct"]
+
+    with guarded(now_ns=lambda: 5_000):
+        assert direct.now() == 6_000
+
+
+@pytest.mark.parametrize("start_ns", [0, UPTIME_NS], ids=["of 0.8.0", "of today"])
+def test_a_made_up_time_follows_the_stored_clock_of_its_recording(start_ns):
+    readings = PackageReadings()
+    readings.begin_turn([{"clock": start_ns + 5_000}], 0)
+
+    times = [readings.take({"clock": made_up}, is_exact=False)["clock"] for made_up in (UPTIME_NS, UPTIME_NS + 1, 2)]
+
+    assert times == [start_ns + 5_000, start_ns + 5_001, 5_002]
 
 
 def test_a_sleep_that_is_stored_beside_a_clock_advances_that_clock():
     with guarded():
         events = sched.scheduler()
+        start = events.timefunc()
         events.enter(2, 0, int)
         events.run()
 
-        assert 2 <= events.timefunc() < 2.001
+        assert 2 <= events.timefunc() - start < 2.001
 
 
 def test_stored_seeds_keep_their_times_and_numbers():

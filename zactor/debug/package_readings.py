@@ -9,6 +9,9 @@ from typing import Any
 from zactor.debug.outcome import Differs
 from zactor.kernel.cell import Cell
 
+UPTIME_NS = 10**18
+"""A stored monotonic clock starts at these 31 years, so it is ahead of each real time that an import has read."""
+
 
 def run_as_turn(cell: Cell, function: Callable[..., Any], *values: Any) -> Any:  # noqa: ARG001 - read from the stack
     """Call the code of an actor to which the kernel gives no turn, so that its packages get the actor's readings."""
@@ -21,6 +24,7 @@ class PackageReadings:
     def __init__(self) -> None:
         self._values: defaultdict[str, deque[Any]] = defaultdict(deque)
         self._latest_ns = 0
+        self._has_uptime = False  # in older recordings, the stored clocks start at 0
 
     def begin_turn(self, readings: Iterable[Any], now_ns: int) -> deque[Any]:
         """Keep the readings of packages, and return the actor's own."""
@@ -32,7 +36,8 @@ class PackageReadings:
                 for source, value in each.items():
                     self._values[source].append(value)
                 if "clock" in each:
-                    self._latest_ns = each["clock"]
+                    self._latest_ns = each["clock"] % UPTIME_NS
+                    self._has_uptime |= each["clock"] >= UPTIME_NS
             else:
                 own.append(each)
         return own
@@ -49,4 +54,6 @@ class PackageReadings:
         if is_exact:
             what = "the time" if source == "clock" else "a random number"
             raise Differs(f"a package's call for {what}", "there is no such call here", "the package makes this call")
-        return {source: self._latest_ns + value} if source == "clock" else made_up
+        if source != "clock":
+            return made_up
+        return {source: self._latest_ns + (value if self._has_uptime else value % UPTIME_NS)}

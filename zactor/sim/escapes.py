@@ -7,6 +7,11 @@ To refuse all other callers would shut out most steps, and each library that rea
 installed packages and steps get virtual clocks and random numbers, which follow from the seed. The rarer clocks of
 `time` are virtual for actors, too. `package_world.py` has these values, and brings them into a replay.
 
+A *stored clock* is a function of `time` in a default argument or an attribute of a class. One object may read it in an
+import, in the test and in an actor. So the test gets its virtual time, too, and a monotonic one starts above any real
+uptime. A package may compare a stored clock with a direct call, so its direct calls show the same time. All other
+monotonic clocks start at 0, since programs compare them with `self.now_ns()`, and the runs of seeds depend on them.
+
 `datetime.now` is replaced within its class. A substitute for the class `datetime` would break pydantic, and every
 other library that recognises types by identity.
 """
@@ -33,13 +38,13 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from types import ClassMethodDescriptorType, FrameType, FunctionType, MethodType
 from typing import Any, NamedTuple
-from weakref import WeakValueDictionary
 
+from zactor.debug.package_readings import UPTIME_NS
 from zactor.errors import ZactorError
 from zactor.introspection.heap import mapping_behind
 from zactor.kernel.events import step_owner
 from zactor.sim.heap import WALL_NS
-from zactor.sim.package_world import SPIN_READINGS, PackageWorld, running_cell
+from zactor.sim.package_world import READ_NS, SPIN_READINGS, PackageWorld, running_cell
 from zactor.sim.spinning import SPIN_WARNINGS
 from zactor.sim.stored_functions import StoredFunction, stored_in
 
@@ -105,8 +110,12 @@ sleeps_s: list[float] = []
 class _Watch(PackageWorld):
     """The state of one `guarded` block: its escapes, its virtual clocks, and its random generators."""
 
-    def __init__(self, is_on: Callable[[], bool], now_ns: Callable[[], int], seed: int, *, refuses: bool) -> None:
-        super().__init__(lambda: now_ns() + int(sum(sleeps_s) * 1e9), seed, _warn_of_spin)
+    def __init__(
+        self, is_on: Callable[[], bool], now_ns: Callable[[], int] | None, seed: int, *, refuses: bool
+    ) -> None:
+        super().__init__(lambda: (now_ns() if now_ns else 0) + int(sum(sleeps_s) * 1e9), seed, _warn_of_spin)
+        self.has_clock = now_ns is not None
+        self.test_slept_ns = 0  # counts for the stored clocks, or a test that waits for one would never end
         self.is_on = is_on
         self.refuses = refuses
         self.thread = threading.get_ident()
@@ -118,13 +127,13 @@ _watches: list[_Watch] = []
 _WALL_CLOCKS = (time.CLOCK_REALTIME, *((5, 8, 11) if hasattr(time, "CLOCK_TAI") else ()))
 """The ids of the clocks that count from 1970. Linux also has a coarse one, one for alarms, and TAI."""
 
-_WALL_STEP_NS = 300
-"""The seconds since 1970 are a float, which would not show a much smaller step."""
+_FLOAT_STEP_NS = 300
+"""The seconds since 1970, and those of a stored clock, are a float that would not show a much smaller step."""
 
 
 def _clock_ns(watch: _Watch, clock: int = time.CLOCK_MONOTONIC) -> int:
     time.clock_getres(clock)  # raises for a clock that does not exist
-    return WALL_NS + watch.monotonic_ns(_WALL_STEP_NS) if clock in _WALL_CLOCKS else watch.monotonic_ns(1)
+    return WALL_NS + watch.monotonic_ns(_FLOAT_STEP_NS) if clock in _WALL_CLOCKS else watch.monotonic_ns(1)
 
 
 _RARE_CLOCKS: dict[str, Callable[..., Any]] = {
@@ -139,16 +148,16 @@ _RARE_CLOCKS: dict[str, Callable[..., Any]] = {
     "time.strftime": lambda watch, form: time.strftime(form, time.localtime(watch.wall_s(1))),
 }
 
-_STORED: dict[str, Callable[..., Any]] = {
-    "stored time.time": lambda watch: watch.wall_s(_WALL_STEP_NS),
-    "stored time.time_ns": lambda watch: _clock_ns(watch, time.CLOCK_REALTIME),
-    **dict.fromkeys(("stored time.monotonic", "stored time.perf_counter"), lambda watch: _clock_ns(watch) / 1e9),
-    **dict.fromkeys(("stored time.monotonic_ns", "stored time.perf_counter_ns"), _clock_ns),
-    "stored time.sleep": _Watch.advance,
+_CLOCK_IDS: dict[str, int | None] = {
+    **dict.fromkeys(("time.time", "time.time_ns"), time.CLOCK_REALTIME),
+    **dict.fromkeys(("time.monotonic", "time.perf_counter", "time.process_time"), time.CLOCK_MONOTONIC),
+    **dict.fromkeys(("time.monotonic_ns", "time.perf_counter_ns", "time.process_time_ns"), time.CLOCK_MONOTONIC),
+    **dict.fromkeys(("time.thread_time", "time.thread_time_ns"), time.CLOCK_MONOTONIC),
+    **dict.fromkeys(("time.clock_gettime", "time.clock_gettime_ns"), None),
 }
-"""The functions that an import has stored, as in a default argument. They count among the rarer clocks."""
+"""The clock that each function shows in a simulation, or None if the function takes it as an argument."""
 
-_NO_ESCAPES = frozenset((*_RARE_CLOCKS, *_STORED, _SECRETS, "Random.seed"))
+_NO_ESCAPES = frozenset((*_RARE_CLOCKS, _SECRETS, "Random.seed"))
 """The functions that are virtual for an actor's own code, too."""
 
 _PURE_WITH = {
@@ -164,7 +173,6 @@ def _seed(watch: _Watch, generator: random.Random, a: Any = None, version: int =
 
 _VIRTUAL: dict[str, Callable[..., Any]] = {
     **_RARE_CLOCKS,
-    **_STORED,
     "Random.seed": _seed,
     "random.seed": lambda watch, *values, **named: _seed(watch, watch.rng, *values, **named),
     "time.time": _Watch.wall_s,
@@ -192,13 +200,13 @@ def _always() -> bool:
 
 @contextmanager
 def guarded(
-    is_on: Callable[[], bool] = _always, now_ns: Callable[[], int] = lambda: 0, seed: int = 0, *, refuses: bool = True
+    is_on: Callable[[], bool] = _always, now_ns: Callable[[], int] | None = None, seed: int = 0, *, refuses: bool = True
 ) -> Iterator[list[str]]:
     """Within a `with`, raise `SimulationEscape` where an actor makes a forbidden call.
 
-    Each such call is also added to the yielded list, since the actor may catch the error. While `is_on` returns
-    False, all calls are real. `now_ns` and `seed` drive the virtual clocks and random numbers. Without `refuses`,
-    a forbidden call is real.
+    Each such call is also added to the yielded list, since the actor may catch the error. `now_ns` and `seed` drive
+    the virtual clocks and random numbers. While `is_on` returns False, the test's own code runs. Its calls are real,
+    except those of stored clocks if there is a `now_ns`. Without `refuses`, a forbidden call is real.
     """
     watch = _Watch(is_on, now_ns, seed, refuses=refuses)
     if not _watches:
@@ -261,31 +269,39 @@ class _Guard:
     A guard is an object and not a function, since `timer = time.monotonic` in a class body must not become a method.
     """
 
-    def __init__(self, name: str, original: Callable[..., Any], instead: str) -> None:
+    def __init__(self, name: str, original: Callable[..., Any], instead: str, *, is_stored: bool = False) -> None:
         functools.update_wrapper(self, original)
         self._name = name
         self._original = original
         self._instead = instead
+        self._is_stored = is_stored
 
     def __get__(self, owner: object, _kind: type | None = None) -> Any:
-        if self._name in _STORED and id(owner) in _objects_of_imports:
-            return self._original
         is_method = isinstance(self._original, FunctionType | ClassMethodDescriptorType)
         return MethodType(self, owner) if is_method and owner is not None else self
 
     def __call__(self, /, *values: Any, **named: Any) -> Any:
         watch = _watches[-1] if _watches else None
-        if watch is None or not watch.is_on() or watch.thread != threading.get_ident():
+        if watch is None or watch.thread != threading.get_ident():
             return self._original(*values, **named)
         name = self._name
+        if name in _CLOCK_IDS and (reading := self._stored_time(watch, sys._getframe(1), values)) is not None:
+            return reading
+        if not watch.is_on():
+            result = self._original(*values, **named)
+            if name == "time.sleep" and _caller_of(sys._getframe(1)).place:
+                watch.test_slept_ns += round(values[0] * 1e9)
+            return result
         if name in _PURE_WITH and len(values) > _PURE_WITH[name] and values[_PURE_WITH[name]] is not None:
             return self._original(*values, **named)
-        if name == "time.sleep" and (sleeps_s or step_owner.get()):
+        if name == "time.sleep" and not self._is_stored and (sleeps_s or step_owner.get()):
             if sleeps_s:
                 sleeps_s[-1] += max(0, *values)
             return None
         caller = _caller_of(sys._getframe(1))
-        if caller.is_package or (caller.place and (step_owner.get() or name in _NO_ESCAPES)):
+        if self._is_virtual_for(caller):
+            if name == "time.sleep" and self._is_stored:
+                return watch.advance(*values)
             if name in _VIRTUAL:
                 return _VIRTUAL[name](watch, *values, **named)
             if name.startswith("random."):
@@ -298,6 +314,38 @@ class _Guard:
                 "stand_ins[function] = fake"
             )
         raise escape(f"{name}: an actor cannot use it in a simulation; use {self._instead}")
+
+    def _is_virtual_for(self, caller: _Caller) -> bool:
+        is_allowed = self._is_stored or self._name in _NO_ESCAPES or step_owner.get()
+        return caller.is_package or bool(caller.place and is_allowed)
+
+    def _stored_time(self, watch: _Watch, frame: FrameType, values: tuple[Any, ...]) -> float | None:
+        """Read this clock for the code in `frame`. Return None unless the code gets the time of the stored clocks."""
+        file = frame.f_code.co_filename
+        if file.startswith(_OWN) and frame.f_code.co_name != _CALLS_STEPS:
+            return None
+        clock = _CLOCK_IDS[self._name]
+        is_wall = (next(iter(values), None) if clock is None else clock) in _WALL_CLOCKS
+        if not (self._is_stored or is_wall in _clocks_of_package(_package_of(frame))):
+            return None
+        caller = _caller_of(frame)
+        if watch.is_on():
+            is_virtual = self._is_virtual_for(caller)
+        else:
+            is_virtual = watch.has_clock and bool(caller.place) and (self._is_stored or _is_installed(file))
+        if not is_virtual:
+            return None
+        self._original(*values)  # raises for a clock that does not exist
+        step_ns = _FLOAT_STEP_NS if self._is_stored or self._name in _RARE_CLOCKS else READ_NS
+        if is_wall:
+            reading_ns = WALL_NS + watch.monotonic_ns(step_ns, watch.test_slept_ns)
+        else:
+            reading_ns = watch.monotonic_ns(step_ns, watch.test_slept_ns + UPTIME_NS)
+        return reading_ns if self._name.endswith("_ns") else reading_ns / 1e9
+
+
+def _package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", "")).partition(".")[0]
 
 
 def _reads_package(name: str, values: tuple[Any, ...]) -> bool:
@@ -313,7 +361,7 @@ def _caller_of(frame: FrameType | None) -> _Caller:
     is_package = False
     while frame is not None:
         file = frame.f_code.co_filename
-        if frame.f_globals.get("__name__", "").partition(".")[0] in _UNWATCHED:
+        if _package_of(frame) in _UNWATCHED:
             return _Caller("", is_package=False)
         if file.startswith(_OWN):
             break
@@ -391,16 +439,21 @@ _DATE_METHODS = list(_date_replacements())
 _BY_IDENTITY = {id(function): each for each in reversed(_FUNCTIONS) for function in (each.original, each.guard)}
 
 _STORED_GUARDS = {
-    id(each.original): _Guard(name, each.original, CLOCK) if name in _STORED else each.guard
+    id(each.original): _Guard(f"time.{each.name}", each.original, CLOCK, is_stored=True)
     for each in _FUNCTIONS
-    if each.owner is time and (name := f"stored time.{each.name}")
+    if each.owner is time
 }
+
+_IS_WALL = {
+    id(function): clock in _WALL_CLOCKS
+    for each in _FUNCTIONS
+    if each.owner is time and (clock := _CLOCK_IDS.get(f"time.{each.name}")) is not None
+    for function in (each.original, each.guard, _STORED_GUARDS[id(each.original)])
+}
+"""Whether a function shows the wall clock, by the ids that it and its guards have."""
 
 _stored_clocks: dict[str, tuple[object, list[StoredFunction]]] = {}
 """Each module that was searched for stored clocks, with their places."""
-
-_objects_of_imports: WeakValueDictionary[int, object] = WeakValueDictionary()
-"""The global objects of those modules. They keep the real clock of their class, or their time would jump back."""
 
 _plain_libraries: dict[str, object] = {}
 """The modules of Python, zactor and installed packages that need no guards. Searching them for each seed is slow."""
@@ -448,6 +501,17 @@ def _guard_aliases(title: str, module: object, *, is_guarded: bool) -> None:
 def _clocks_stored_in(title: str, module: object) -> list[StoredFunction]:
     """Return the stored clocks of a module. A `sleep` beside them is replaced, too, or a wait would never end."""
     if title not in _stored_clocks or _stored_clocks[title][0] is not module:
-        found = list(stored_in(vars(module), _STORED_GUARDS, _objects_of_imports))
+        found = list(stored_in(vars(module), _STORED_GUARDS))
         _stored_clocks[title] = module, found if any(each.function.__name__ != "sleep" for each in found) else []
     return _stored_clocks[title][1]
+
+
+@functools.cache
+def _clocks_of_package(package: str) -> frozenset[bool]:
+    """Return for each clock that a package has stored whether it is a wall clock.
+
+    The first answer stays, since the time of a package must not jump when one more of its modules is imported.
+    """
+    modules = (module for title, module in sys.modules.copy().items() if title.partition(".")[0] == package)
+    places = (each for module in modules for each in stored_in(getattr(module, "__dict__", {}), _IS_WALL))
+    return frozenset(_IS_WALL[id(each.function)] for each in places)

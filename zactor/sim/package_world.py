@@ -47,11 +47,11 @@ class PackageWorld:
         self._reader: object = None  # stands for the handler that has made the last `_count` readings
         self._count = 0
 
-    def monotonic_ns(self, step_ns: int = READ_NS) -> int:
+    def monotonic_ns(self, step_ns: int = READ_NS, ahead_ns: int = 0) -> int:
         """Read the clock, which is then at least `step_ns` later than at the last reading.
 
         A few readings with a smaller step fit between two others, and move none of them. The runs of stored seeds
-        depend on those others.
+        depend on those others. `ahead_ns` is added before the tap, so a replay shows just what its run has shown.
         """
         cell = running_cell()
         now_ns = self._now_ns()
@@ -65,7 +65,7 @@ class PackageWorld:
         if self._last_ns >= shown_ns + READ_NS or self._count * step_ns >= READ_NS:
             self._gain_ns += READ_NS
             self._last_ns = shown_ns + READ_NS
-        return int(_tapped(cell, "clock", self._last_ns))
+        return int(_tapped(cell, "clock", self._last_ns + ahead_ns))
 
     def advance(self, seconds: float) -> None:
         """Set the clock forward, in place of a sleep."""
