@@ -1,7 +1,11 @@
 """`self.log` takes the calls that users of structlog know."""
 
+import asyncio
 import io
+import json
 import logging
+import sys
+import threading
 
 import pytest
 import structlog
@@ -192,3 +196,147 @@ def test_only_the_setting_of_pytest_shows_events_to_caplog(pytester, is_on):
     """)
 
     pytester.runpytest_subprocess().assert_outcomes(passed=1)
+
+
+class Desk(Actor):
+    @method
+    def serve(self, user: str) -> None:
+        self.log.info("mailed", message="pin hunter2", to=user)
+        raise KeyError(user)
+
+
+def served(stage):
+    with pytest.raises(ActorFailed):
+        stage.ask(stage.add("desk", Desk), Desk.serve("hunter2"))
+    return stage.logged("mailed")[0], stage.logged("handler_failed")[0]
+
+
+def moved(_logger, _level, fields):
+    fields["message"] = fields.pop("event")
+    return fields
+
+
+def put_aside(_logger, _level, fields):
+    fields["aside"] = {"message": fields.pop("event")}
+    return fields
+
+
+def merged(_logger, _level, fields):
+    return fields | fields.pop("aside")
+
+
+def hidden(_logger, _level, fields):
+    return fields | {"message": fields["message"].replace("hunter2", "*")}
+
+
+def as_elastic(*values):
+    return json.dumps(hidden(None, "", moved(*values)), default=repr)
+
+
+RENDER = structlog.processors.JSONRenderer()
+RENAME = structlog.processors.EventRenamer("message")
+
+
+def configure(processors, *, in_formatter=False):
+    if not in_formatter:
+        return structlog.configure(processors)
+    logger = logging.Logger("own")
+    logger.addHandler(logging.StreamHandler(io.StringIO()))
+    logger.handlers[0].setFormatter(structlog.stdlib.ProcessorFormatter(processors=processors))
+    structlog.configure([structlog.stdlib.ProcessorFormatter.wrap_for_formatter], logger_factory=lambda *_: logger)
+    return logger
+
+
+@pytest.mark.parametrize("in_formatter", [False, True])
+@pytest.mark.parametrize(
+    "processors",
+    [
+        [hidden, RENAME, RENDER],
+        [RENAME, hidden, RENDER],
+        [moved, hidden, RENDER],
+        [put_aside, hidden, merged, RENDER],
+        [as_elastic],
+        [RENAME, as_elastic],
+    ],
+)
+def test_a_name_that_is_moved_to_message_leaves_that_field_and_its_redaction(virtual, processors, in_formatter):
+    configure(processors, in_formatter=in_formatter)
+
+    mailed, failure = served(virtual)
+
+    assert (mailed["message"], failure["message"]) == ("pin *", "serve(user='*')")
+    assert not virtual.logged("log_fields_removed")
+
+
+def test_a_message_that_a_processor_has_removed_does_not_come_back(virtual):
+    configure([lambda _logger, _level, fields: {"event": fields["event"]}, RENAME, RENDER])
+
+    mailed, failure = served(virtual)
+
+    assert ("message" in mailed, failure["message"]) == (False, "[redacted]")
+
+
+@pytest.mark.parametrize("has_console", [False, True])
+def test_the_log_names_a_formatter_that_removes_fields_once_and_its_way_out_works(virtual, has_console):
+    logger = configure([lambda _logger, _level, fields: {"event": fields["event"]}, RENDER], in_formatter=True)
+    if has_console:
+        logger.addHandler(logging.StreamHandler(sys.__stderr__))
+        logger.handlers[1].setFormatter(structlog.stdlib.ProcessorFormatter(RENDER))
+
+    mailed, _ = served(virtual)
+
+    warned = [(each["fields"], "console handler" in each["fix"]) for each in virtual.logged("log_fields_removed")]
+    assert ("to" in mailed, warned) == ((True, []) if has_console else (False, [(["message", "to"], True)]))
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"processors": [RENDER], "logger_factory": lambda: structlog.PrintLogger()},
+        {"processors": [structlog.processors.UnicodeEncoder(), structlog.processors.KeyValueRenderer()]},
+    ],
+)
+def test_a_factory_without_parameters_and_an_encoder_leave_the_fields_as_they_are(virtual, settings):
+    structlog.configure(**settings)
+
+    mailed, failure = served(virtual)
+
+    assert (mailed["to"], failure["message"]) == ("hunter2", "serve(user='hunter2')")
+
+
+class Shop(Actor):
+    @method
+    async def sell(self, names: list[str]) -> None:
+        logger = structlog.get_logger()
+        await self.sleep(0.01)
+        for name in names:
+            await getattr(logger, name)("sold", how=name)
+        if hasattr(logger, "alog"):
+            await logger.alog(logging.INFO, "counted")
+
+
+@pytest.mark.parametrize("world", ["virtual", "simulated"])
+@pytest.mark.parametrize("wrapper", [None, structlog.stdlib.BoundLogger, structlog.stdlib.AsyncBoundLogger])
+def test_a_handler_awaits_the_async_methods_of_structlog(request, zactor_seed, world, wrapper):
+    names = ["info", "warning", "error", "critical", "exception"]
+    if wrapper is not structlog.stdlib.AsyncBoundLogger:
+        names = [f"a{name}" for name in names]
+    structlog.configure(wrapper_class=wrapper)
+
+    class OwnShop(Shop):
+        async def on_start(self) -> None:
+            await getattr(structlog.get_logger(), names[0])("opened")
+
+    stage = request.getfixturevalue(world)
+    stage.ask(stage.add("shop", OwnShop), Shop.sell(names))
+
+    assert [each["how"] for each in stage.logged("sold")] == names
+
+
+def test_a_task_of_asyncio_still_logs_in_a_thread(virtual):
+    threads = []
+    structlog.configure([lambda *_: threads.append(threading.get_ident()) or "line"])
+
+    asyncio.run(structlog.get_logger().ainfo("outside"))
+
+    assert threads[0] != threading.get_ident()

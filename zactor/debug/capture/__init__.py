@@ -6,7 +6,8 @@ imported nor configured. An event replaces the text that would go to standard ou
 other handlers get the same records as without zactor.
 
 `listeners.py` says where events go, `records.py` hooks into `logging`, `chains.py` hooks into structlog, and
-`fields.py` builds the event. The hooks stay in a process for good, and do nothing while there is no listener.
+`fields.py` builds the event. `async_methods.py` lets a handler await structlog's `ainfo`. The hooks stay in a process
+for good, and capture nothing while there is no listener.
 """
 
 from __future__ import annotations

@@ -8,8 +8,9 @@ last processor is `_end`, and calls the original method on that logger. The user
 
 Our `_process_event` runs with the dict `disguise` as its globals, so it can use only the global names in that dict.
 
-The other private names of structlog that this module uses are `_processors`, `_logger`, `_context`, `_file` and
-`_ASYNC_CALLING_STACK`. After a change here, or an upgrade of structlog, run `tests/live/test_library_logs.py`.
+The other private names of structlog that this module uses are `_processors`, `_logger`, `_context`, `_file`,
+`_encoding` and `_ASYNC_CALLING_STACK`. After a change here, or an upgrade of structlog, run
+`tests/live/test_library_logs.py`.
 """
 
 from __future__ import annotations
@@ -21,25 +22,37 @@ import importlib.util
 import logging
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextvars import ContextVar, copy_context
 from importlib.machinery import ModuleSpec
 from types import FrameType, FunctionType, ModuleType
 from typing import Any
+from weakref import WeakSet
 
 from zactor.debug.capture import listeners
 from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
 from zactor.debug.capture.listeners import Write
+from zactor.debug.capture.moved_names import NAME_KEYS, FieldKeeper, Processor
 from zactor.kernel import events
 from zactor.values.event_names import BY_USER, renamed
-
-Processor = Callable[[Any, str, Fields], Any]
 
 WITHHELD = "[redacted]"
 
 _WORD = re.compile(r"[^\W_]+")
 _PART_LENGTH_MIN = 4
 """A shorter word is often a part of a value by chance."""
+
+_CONSUMED = ("exc_info", "stack_info", "positional_args")
+"""The fields that usual processors replace by others."""
+
+_WAY_OUT = (
+    "events of self.log and handler_failed keep only what the ProcessorFormatter of the console leaves, or else that "
+    "of another handler; to keep these fields, add a console handler whose ProcessorFormatter keeps them, or move this "
+    "handler to a logger of its own"
+)
+
+_stripping: WeakSet[logging.Handler] = WeakSet()
+"""The handlers of which the log has said that their formatters remove fields."""
 
 _structlog: Any = None
 _unwanted: list[Processor] = []  # the default time stamper: zactor's events have their own time
@@ -88,7 +101,10 @@ def _hook() -> None:
     global _structlog
     import structlog  # already loaded
 
+    from zactor.debug.capture import async_methods  # imports asyncio, as structlog has
+
     _structlog = structlog
+    async_methods.hook()
     if events.outlet is not None:
         events.outlet.has_processors = True
     if not structlog.is_configured():
@@ -196,14 +212,26 @@ def _end(
     raise _structlog.DropEvent
 
 
-def _named(fields: Fields, processors: Iterable[Processor]) -> Fields:
-    """Undo structlog's `EventRenamer`: zactor's log has the name of an event in the field `event`."""
+def _named(fields: Fields, processors: Sequence[Processor], kept: Iterable[str] = ()) -> Fields:
+    """Undo structlog's `EventRenamer` and `UnicodeEncoder`: zactor's log has texts, and the name in the field `event`.
+
+    `kept` are the keys from which a `FieldKeeper` has taken the name away already.
+    """
     for each in processors:
-        if isinstance(each, _structlog.processors.EventRenamer) and each.to != "event" and each.to in fields:
+        if isinstance(each, _structlog.processors.UnicodeEncoder):
+            fields = {key: _decoded(value, getattr(each, "_encoding", "utf-8")) for key, value in fields.items()}
+    for each in processors:
+        if isinstance(each, _structlog.processors.EventRenamer) and each.to in fields.keys() - {"event", *kept}:
             # A field that is called `event` now would collide with the name.
             others = {"event_" if key == "event" else key: fields[key] for key in fields if key != each.to}
             return others | {"event": fields[each.to]}
     return fields
+
+
+def _decoded(value: Any, encoding: str) -> Any:
+    with contextlib.suppress(UnicodeError):  # these bytes were never a text
+        return value.decode(encoding) if isinstance(value, bytes) else value
+    return value
 
 
 def _is_renderer(processor: Any) -> bool:
@@ -228,20 +256,25 @@ def before_rendering(text: Any) -> Fields | None:
     return last[1] if last is not None and last[0] is text else None  # an equal text may be of another event
 
 
-def through_formatter(record: logging.LogRecord, formatter: Any) -> Fields | None:
+def through_formatter(record: logging.LogRecord, formatter: Any, keeper: FieldKeeper | None = None) -> Fields | None:
     """Return the fields of a record after the processors of structlog's formatter. None for other formatters."""
     if _structlog is None or not isinstance(formatter, _structlog.stdlib.ProcessorFormatter):
         return None
     found: Fields = {}
 
     def end(logger: Any, method: str, fields: Fields) -> str:
-        shown = _named(_finished(last, logger, method, fields), processors)
+        if keeper is None:
+            shown = _named(_finished(last, logger, method, fields), processors)
+        else:
+            shown = keeper.run(functools.partial(_finished, last), logger, method, fields)
+            shown = _named(shown, processors, keeper.keys)
         found.update({key: shown[key] for key in shown if key not in ("_record", "_from_structlog")})
         return ""
 
     *processors, last = formatter.processors
     twin = copy.copy(formatter)  # other threads may use the user's formatter meanwhile
-    twin.processors = (*processors, end)
+    steps = processors if keeper is None else [functools.partial(keeper.run, each) for each in processors]
+    twin.processors = (*steps, end)
     twin.format(record)
     return found
 
@@ -265,16 +298,19 @@ def processed(
     skipped = (*_unwanted, _structlog.stdlib.filter_by_level) if at_any_level else _unwanted
     processors = [each for each in config["processors"] if each not in skipped]
     found = fields | {"event": event}
+    keeper = None if NAME_KEYS.isdisjoint(fields) else FieldKeeper(NAME_KEYS.intersection(fields))
+    steps = processors[:-1] + [functools.partial(_finished, last) for last in processors[-1:]]
     try:
-        logger = config["logger_factory"](node)
+        try:
+            logger = config["logger_factory"](node)
+        except TypeError:  # a factory needs no parameter if the program calls `get_logger()` without a name
+            logger = config["logger_factory"]()
         with _called_from(_caller()):
-            for processor in processors[:-1]:
-                found = processor(logger, level, found)
-            for last in processors[-1:]:
-                found = _finished(last, logger, level, found)
-                if last is _structlog.stdlib.ProcessorFormatter.wrap_for_formatter:
-                    found = _through_handlers_formatter(logger, level, found)
-        found = _named(found, processors)
+            for step in steps:
+                found = step(logger, level, found) if keeper is None else keeper.run(step, logger, level, found)
+            if processors and processors[-1] is _structlog.stdlib.ProcessorFormatter.wrap_for_formatter:
+                found = _through_handlers_formatter(logger, level, found, fields, keeper)
+        found = _named(found, processors) if keeper is None else _named(keeper.finished(found), processors, keeper.keys)
         own = {key: found.pop(key) for key in fields if key in found}  # `event_of` takes `message` for a name
         _, name, added = event_of(number_of(level), found, event)
         added.pop(BY_USER, None)  # the kernel adds this field
@@ -305,8 +341,13 @@ def _without_values(error: Exception, values: list[Any]) -> str:
     return type(error).__name__ + bracket + re.sub(r"""[^\s'"()]+""", masked, text)
 
 
-def _through_handlers_formatter(logger: Any, level: str, fields: Fields) -> Fields:
-    """Return the fields after the `ProcessorFormatter` of the console, or else of a file. No handler gets them."""
+def _through_handlers_formatter(
+    logger: Any, level: str, fields: Fields, given: Fields, keeper: FieldKeeper | None
+) -> Fields:
+    """Return the fields after the `ProcessorFormatter` of the console, or else of a file. No handler gets them.
+
+    `given` has the fields as the caller gave them.
+    """
     if not isinstance(logger, logging.Logger):
         return fields
     frame = _caller()
@@ -318,7 +359,7 @@ def _through_handlers_formatter(logger: Any, level: str, fields: Fields) -> Fiel
     handlers = [handler for each in listeners.up_from(logger) for handler in each.handlers]
     for handler in sorted(handlers, key=listeners.writes_to_console, reverse=True):
         try:
-            found = through_formatter(record, handler.formatter)
+            found = through_formatter(record, handler.formatter, keeper)
         except (Exception, _structlog.DropEvent):
             # A formatter may rely on its handler's filters, to choose records or to add to them. The filters run only
             # now, since they may count what they see.
@@ -327,10 +368,20 @@ def _through_handlers_formatter(logger: Any, level: str, fields: Fields) -> Fiel
                 continue
             if not handler.filters:
                 raise
-            found = through_formatter(passed if isinstance(passed, logging.LogRecord) else record, handler.formatter)
+            filtered = passed if isinstance(passed, logging.LogRecord) else record
+            found = through_formatter(filtered, handler.formatter, keeper)
         if found is not None:
+            if removed := [key for key in given if key not in found and key in fields and key not in _CONSUMED]:
+                _warn_of_removed(handler, removed)
             return found
     return fields
+
+
+def _warn_of_removed(handler: logging.Handler, names: list[str]) -> None:
+    """Say once that a formatter removes fields. Its author may have meant it only for the handler's own file."""
+    if handler not in _stripping and (destination := listeners.find()) is not None:
+        _stripping.add(handler)
+        destination.write("warning", "log_fields_removed", {"handler": repr(handler), "fields": names, "fix": _WAY_OUT})
 
 
 def show_to_capture_logs(level: str, event: str, fields: Fields) -> None:
