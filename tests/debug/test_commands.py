@@ -93,12 +93,23 @@ class Note(Message[None]):
     how: str
 
 
+class Put(Message[None]):
+    name: str
+
+
 class Clerk(Actor):
     store: Replicated
 
     @on
+    def put(self, message: Put) -> None:
+        pass
+
+    @on(interleave=True)
     async def note(self, message: Note) -> None:
-        if message.how == "kv":
+        if message.how == "namesake":
+            self.tell(self.ref, Put(name="tea"))
+            await self.sleep(0.01)
+        if message.how in ("kv", "namesake"):
             client = KvClient(self, self.store)
             await client.put(b"shelf", b"jasmine")
             await client.get(b"shelf")
@@ -171,6 +182,17 @@ def test_a_put_is_shown_in_each_message_and_a_redirection_is_no_failure(
     assert not any(row["failure"] for row in rows)
     assert any(step.text.startswith("NotLeader: ") for step in steps)
     assert not any(step.is_bad for step in steps)
+
+
+@pytest.mark.parametrize(("where", "wire"), [([], Put.wire), (["name=tea"], Put.wire), (["key=shelf"], Submit.wire)])
+def test_a_message_goes_before_a_later_command_of_its_name(tmp_path: Path, where: list[str], wire: str) -> None:
+    traces = record(tmp_path, "raft.peer", "namesake", machine="kv.store")
+    conditions = [WhereCondition(each) for each in where]
+
+    number = traces.last_of("Put", conditions)
+
+    assert read_request(traces, traces.root_of(number), number).subject.hop.wire == wire
+    assert [each.id for each in requests_in(traces, "Put", conditions)] == [number]
 
 
 @pytest.mark.parametrize("key", ["shelf", "b'shelf'"])

@@ -216,13 +216,15 @@ class Traces:
     def last_of(self, name: str, conditions: Sequence[WhereCondition] = ()) -> int | None:
         """Return the id of the last message of a type that fits `conditions`, or None.
 
-        `name` is a wire name, a class name, or a command of a state machine.
-        Raises `UserError` if a condition names a field that the type lacks.
+        `name` is a wire name, a class name, or a command of a state machine. A command counts only if no message of
+        that name fits. Raises `UserError` if a condition names a field that the type lacks.
         """
         paths = self.contents.paths(name) if conditions else set()
         if paths and name not in self.contents.commands():  # a field within a dict is not in the layout
             check_fields([each for each in conditions if "." not in each.field], paths, f"{name} has no")
-        hops = list(self._last_hops(name, conditions, paths))
+        hops = list(self._last_hops(name, conditions, paths, is_command=False))
+        if not hops and name in self.contents.commands():
+            hops = list(self._last_hops(name, conditions, paths, is_command=True))
         # Of hops with the same time, the last one counts.
         found = max(reversed(hops), key=lambda hop: hop.handled_ns or hop.sent_ns or 0, default=None)
         if found is None and paths:
@@ -465,24 +467,28 @@ class Traces:
         else:
             hop.lost = "it was not seen to arrive"
 
-    def _last_hops(self, name: str, conditions: Sequence[WhereCondition], paths: set[str]) -> Iterator[Hop]:
+    def _last_hops(
+        self, name: str, conditions: Sequence[WhereCondition], paths: set[str], *, is_command: bool
+    ) -> Iterator[Hop]:
         """Yield the messages of a type that meet `conditions`, from each recording's last record that has any.
 
+        With `is_command`, these are the messages that carry such a command.
         If a condition names a nested field, the nested fields of the messages that were tried are added to `paths`.
         """
         is_deep = any(each.field not in paths for each in conditions)
 
         def fits(hop: Hop) -> bool:
-            if not conditions and name in (hop.wire, short_name(hop.wire)):
+            has_name = name in (hop.wire, short_name(hop.wire))
+            if has_name and not conditions:
                 return True
-            if not self.contents.may_show(hop.wire, name):
+            if not (self.contents.may_show(hop.wire, name) if is_command else has_name):
                 return False
             shown = self.contents.named_values(name, hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
             if is_deep:
                 paths.update(paths_in(shown))
             return any(all(each.holds(values) for each in conditions) for values in shown)
 
-        needles = [short_name(name), *(CARRIERS if name in self.contents.commands() else ())]
+        needles = [short_name(name), *(CARRIERS if is_command else ())]
         for file, needle in ((file, needle) for file in self._files() for needle in needles):
             for entries in file.find_back(needle.encode()):
                 hops = hops_in((entry for _, entry in entries), None, file.head[HEAD_PROCESS])

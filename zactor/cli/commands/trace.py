@@ -92,7 +92,8 @@ def trace(
     of a timer that sets itself again, eight or more alike branches, and alike failures. --all shows up to 1,000 rows,
     with the first cause and the last 20. --json is never folded.
 
-    A class name may also be that of a command to Raft or Paxos, such as Put. If no such request has failed, --failed
+    A class name may also be that of a command to Raft or Paxos, such as Put. If a message of that name fits, too, the
+    message is taken; to get the command, name one of its fields with --where. If no such request has failed, --failed
     takes one in which a handler failed before another attempt succeeded, or else one that was refused.
 
     A message to an entity has one row for all attempts. Log events carry the id of the attempt that was handled,

@@ -93,6 +93,8 @@ def requests_in(
         _add_effects(_timed(traces, scans), told, failed)
     found = [each for each in found if each.id in told or each.id not in asked]
     found += [each for each in asked.values() if each.id not in told]
+    if name:  # a command of a state machine counts only if no message has its name
+        found = [each for each in found if each.name == short_name(name)] or found
     found.sort(key=lambda request: request.start_ns)
     if traces.trial is not None:
         _settle(traces, [each for each in found if each.outcome == "unanswered" and each.id not in told][-SETTLED_MAX:])
