@@ -37,6 +37,8 @@ def diff(
     found = first_difference(*runs)
     if as_json:
         print_json({"difference": found})
+    elif found is None and not any(node.is_recorded for run in runs for node in run.nodes.values()):
+        sys.stdout.write("no difference in logs; messages and answers were not compared, since none were recorded\n")
     elif found is None:
         sys.stdout.write(f"no difference in messages ({len(runs[0].messages):,}), answers and logs\n")
     else:

@@ -1,0 +1,3 @@
+name: unrecorded
+nodes:
+  greeter: {kind: hello.greeter, record: off}
