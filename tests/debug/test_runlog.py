@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zactor.debug.runlog import RunLog
+from zactor.debug.runlog import MissedEvents, RunLog
 from zactor.live.logs import OLDER, Lines
 
 
@@ -152,3 +152,45 @@ def test_a_line_that_a_full_disk_tore_is_not_gone_on_with(tmp_path: Path, monkey
     printed(lines, "three\n")
 
     assert texts(tmp_path) == ["one", "lines_lost", "three"]
+
+
+def add_events(path: Path, count: int) -> None:
+    """Log events as a process does that is started for them, into files of about ten events."""
+    lines = Lines(path, budget_bytes=2_000)
+    lines.standing["messages_held"] = {"event": "messages_held"}
+    for _ in range(count):
+        lines.add({"hlc": 1, "event": "line", "text": "x" * 50})
+        lines.flush()
+    lines.close()
+
+
+@pytest.mark.parametrize("before", [0, 3, 100])
+@pytest.mark.parametrize("count", [5, 15, 25, 200])
+def test_a_follower_reads_or_counts_each_event_and_keeps_no_removed_file(
+    tmp_path: Path, before: int, count: int
+) -> None:
+    if before:
+        add_events(tmp_path / "a.jsonl", before)
+    with RunLog(tmp_path) as log:
+        read(log)
+        assert log.missed() == []
+        for _ in range(4):
+            add_events(tmp_path / "a.jsonl", count)
+            events = log.read()
+            missed = sum(each.number for each in log.missed())
+
+            assert missed + len(list(events)) == count
+        assert len(log._tails) <= 4
+
+
+def test_a_follower_of_an_older_zactor_learns_that_it_may_have_missed_events(tmp_path: Path) -> None:
+    with RunLog(tmp_path) as log:
+        write(tmp_path / "a.jsonl", 1)
+        read(log)
+        log.missed()
+        (tmp_path / "a.jsonl").unlink()
+        for name in (f"a{OLDER}", "a.jsonl"):
+            (tmp_path / name).write_text('{"event":"log_rotated","hlc":2}\n')
+        read(log)
+
+        assert log.missed() == [MissedEvents("a", None)]

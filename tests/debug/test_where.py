@@ -42,6 +42,17 @@ def test_a_value_is_found_as_people_write_it(text: str, fitting: list[Any], othe
     assert not condition.holds({"y": fitting[0]})
 
 
+@pytest.mark.parametrize(
+    ("written", "value"), [("delay_ns=5ms", 5_000_000), ("delay_s=5ms", 0.005), ("size_bytes=2KiB", 2048)]
+)
+def test_an_amount_with_a_unit_equals_its_number_and_its_text(written: str, value: float) -> None:
+    condition = WhereCondition(written)
+    field, _, text = written.partition("=")
+
+    assert [condition.holds({field: each}) for each in (value, text, value * 2)] == [True, True, False]
+    assert condition.written_words() == [field]
+
+
 def test_a_dot_leads_into_a_field_or_is_a_part_of_its_name() -> None:
     fields = {"http.status": 200, "items": [{"sku": "a"}, {"sku": "b", "size": {"cm": 3}}]}
 

@@ -8,7 +8,8 @@ from pathlib import Path
 
 from zactor.cli.common import clock_of, say
 from zactor.debug.coverage import LogStart, log_starts
-from zactor.debug.runlog import RunLog
+from zactor.debug.runlog import MissedEvents, RunLog
+from zactor.values.phrases import plural
 
 RAW_OUTPUT = ".out"
 """The suffix of the file with a process's raw output: the bytes that did not go through Python's streams."""
@@ -26,6 +27,13 @@ def say_starts(starts: Iterable[LogStart], first_ns: int = 0) -> None:
         if start.at_ns >= first_ns:
             were = "were" if start.is_sure else "may have been"
             say(f"the log of {start.name} begins at {moment(start.at_ns)}: older events {were} removed to save space")
+
+
+def say_missed(gaps: Iterable[MissedEvents]) -> None:
+    """Warn of the events that were removed before a follower of the log has read them."""
+    for name, number in gaps:
+        what = "may have missed events" if number is None else f"has missed {number:,} {plural(number, 'event')}"
+        say(f"this command has fallen behind the log of {name}, and {what}: older events are removed to save space")
 
 
 def say_holes(names: Iterable[str]) -> None:

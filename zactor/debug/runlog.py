@@ -11,7 +11,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, BinaryIO, Self
+from typing import Any, BinaryIO, NamedTuple, Self
 
 import msgspec
 
@@ -27,7 +27,10 @@ OLDER = ".older.jsonl"
 """The suffix of the file with the older half of a log."""
 
 ROTATED = "log_rotated"
-"""The first event of each file after a rotation. In the older half, this event shows that earlier events are gone."""
+"""The first event of each file after a rotation. In the older half, this event shows that earlier events are gone.
+
+Its field `events_before` counts the events in all earlier files of the log. zactor 0.8.0 and older do not write it.
+"""
 
 BOOKKEEPING = (ROTATED, "messages_held")
 """The events that only tell commands how complete a log is. People are not shown these events."""
@@ -36,6 +39,12 @@ _OPENINGS = b"{ "  # a space is the mark of a user's event
 _CLOSING = ord("}")
 
 _NOTED = (*BOOKKEEPING, "lines_lost")
+
+_COUNTED_BYTES = 1 << 20
+"""Bytes that are read at a time to count the events of a file."""
+
+_FIRST_LINE_BYTES = 256
+"""The line of `ROTATED` is shorter than this."""
 
 
 def stamp_of(event: Event) -> int:
@@ -54,6 +63,31 @@ def clock_of(at_ns: int) -> str:
     return f"{time.strftime('%H:%M:%S', time.localtime(at_ns // 10**9))}.{at_ns // 10**6 % 1000:03d}"
 
 
+def events_through(handle: int) -> int:
+    """Return the number of events that a log has up to the end of this open file, with those of its earlier files."""
+    before = _events_before(handle)
+    count = (before or 0) - (0 if before == 0 else 1)  # the line of `ROTATED` is no event
+    offset = 0
+    while part := os.pread(handle, _COUNTED_BYTES, offset):
+        part = part[: part.rfind(b"\n") + 1] or part  # whole lines, unless a single one is longer
+        count += part.count(b"\n") - part.count(b'"event":"messages_held"')
+        offset += len(part)
+    return count
+
+
+def _events_before(handle: int) -> int | None:
+    """Return the number of events that a log has before this open file, or None if the file does not say."""
+    first = event_in(os.pread(handle, _FIRST_LINE_BYTES, 0).partition(b"\n")[0]) or {}
+    return first.get("events_before") if own_name(first) == ROTATED else 0
+
+
+class MissedEvents(NamedTuple):
+    """Events that a rotation has removed from the log `name` before they were read. `number` is None if unknown."""
+
+    name: str
+    number: int | None
+
+
 class RunLog:
     """Reads all log files in a run's folder, within a `with`. A file that is rotated meanwhile is read to its end."""
 
@@ -61,6 +95,8 @@ class RunLog:
         self._folder = folder
         self._left_out = () if has_bookkeeping else BOOKKEEPING
         self._tails: dict[int, _Tail] = {}  # by inode, since names change
+        self._newest: dict[str, _Tail] = {}  # by log: the last file that `missed` has seen
+        self._has_looked = False
 
     def __enter__(self) -> Self:
         return self
@@ -75,6 +111,9 @@ class RunLog:
         With `is_last`, printed text without a newline counts as an event too. A line that `may_fit` refuses is not
         decoded.
         """
+        for number, tail in list(self._tails.items()):
+            if not tail.is_new and tail is not self._newest[tail.log_name] and tail.is_done():
+                self._tails.pop(number).file.close()  # a follower's open files would keep their space on the disk
         # The older half comes first, since its last stamp may equal the first stamp of the new file.
         for path in sorted(self._folder.glob("*.jsonl"), key=lambda path: (".older." not in path.name, path.name)):
             try:
@@ -88,14 +127,30 @@ class RunLog:
                 self._tails[number] = _Tail(path.name, file, self._left_out)  # stays open, so its inode is not reused
         return heapq.merge(*(tail.read(is_last, may_fit) for tail in self._tails.values()), key=stamp_of)
 
+    def missed(self) -> list[MissedEvents]:
+        """Return the gaps before the files that the last `read` has opened.
+
+        A follower calls this after each `read`, before it takes the events. What a log had lost before the first
+        `read` is no gap.
+        """
+        found = []
+        for tail in self._tails.values():
+            if tail.is_new:
+                tail.is_new = False
+                before = self._newest.get(tail.log_name)
+                self._newest[tail.log_name] = tail
+                if self._has_looked and (number := tail.events_since(before)) != 0:
+                    found.append(MissedEvents(tail.log_name, number))
+        self._has_looked = True
+        return found
+
     def unfinished(self) -> list[str]:
         """Return the names of the files that end in the middle of a line."""
         return [tail.name for tail in self._tails.values() if tail.rest]
 
     def with_holes(self) -> list[str]:
         """Return the names of the logs that had a damaged line so far, or that report lost lines."""
-        names = {tail.name.removesuffix(".jsonl") for tail in self._tails.values() if tail.has_holes}
-        return sorted({name.removesuffix(".older") for name in names})
+        return sorted({tail.log_name for tail in self._tails.values() if tail.has_holes})
 
 
 class _Tail:
@@ -103,11 +158,25 @@ class _Tail:
 
     def __init__(self, name: str, file: BinaryIO, left_out: tuple[str, ...]) -> None:
         self.name = name
+        self.log_name = name.removesuffix(".jsonl").removesuffix(".older")
         self.file = file
+        self.is_new = True
         self.rest = b""  # the beginning of a line
         self.has_holes = False
         self._left_out = left_out
         self._stamp = 0
+
+    def events_since(self, before: _Tail | None) -> int | None:
+        """Return the number of events between the end of an earlier file and this one, or None if it is unknown."""
+        count = _events_before(self.file.fileno())
+        if count is None:  # only if the file was rotated unseen can the one before it be gone
+            return None if self.name.endswith(OLDER) else 0
+        return max(0, count - (events_through(before.file.fileno()) if before and count else 0))
+
+    def is_done(self) -> bool:
+        """Return whether the file is removed, and was read to its end."""
+        status = os.fstat(self.file.fileno())
+        return not status.st_nlink and self.file.tell() >= status.st_size
 
     def read(self, is_last: bool, may_fit: Callable[[bytes], object] | None) -> Iterator[Event]:
         if os.fstat(self.file.fileno()).st_size < self.file.tell():  # another program has truncated the file

@@ -59,8 +59,8 @@ class WhereCondition:
             self._number = number if number.is_finite() else _NOTHING
         if self._number is _NOTHING and self._sign in _ORDERS:
             self._number = self._amount()
-        elif self._number is _NOTHING and self._sign == "!=":
-            with contextlib.suppress(UserError):
+        elif self._number is _NOTHING:
+            with contextlib.suppress(UserError):  # the value is a plain text
                 self._number = self._amount()
 
     def _amount(self) -> Decimal:

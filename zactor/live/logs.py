@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from zactor.clocks import hlc
-from zactor.debug.runlog import OLDER, ROTATED
+from zactor.debug.runlog import OLDER, ROTATED, events_through
 from zactor.live.masking import masked_line, masked_text
 from zactor.values.event_names import PRINTED as PRINTED
 from zactor.values.text import readable
@@ -254,6 +254,7 @@ class Lines:
     def _rotate(self) -> None:
         """Begin a new file. The present file replaces the older half of the log, whose events are lost."""
         try:
+            events_before = events_through(self._handle)
             self._path.rename(self._path.with_name(self._path.stem + OLDER))
             full = self._handle
             self._open()
@@ -261,7 +262,7 @@ class Lines:
         except OSError:
             self._size = 0  # continue in the present file, and retry later
             return
-        events = [{"level": "info", "event": ROTATED}, *self.standing.values()]
+        events = [{"level": "info", "event": ROTATED, "events_before": events_before}, *self.standing.values()]
         notice = b"".join(_encode(event | {"hlc": self._stamp}) + b"\n" for event in events)
         done = self._write(notice)
         self._size += done

@@ -28,7 +28,7 @@ from zactor.cli.common import (
     print_json,
     say,
 )
-from zactor.cli.gaps import say_holes, say_starts
+from zactor.cli.gaps import say_holes, say_missed, say_starts
 from zactor.cli.selection import RunTimes, TimeSpan, warn_of_unknown_node
 from zactor.cli.terminal import has_colours
 from zactor.debug.coverage import log_starts
@@ -103,7 +103,9 @@ def logs(
     context: Annotated[
         int, typer.Option("-C", "--context", metavar="N", min=0, help="Also show N events before and after each match.")
     ] = 0,
-    named_node: Annotated[str | None, typer.Argument(metavar="[NODE]", help="Only this node, as with -n.")] = None,
+    named_nodes: Annotated[
+        list[str] | None, typer.Argument(metavar="[NODE]...", help="Only these nodes, each as with -n.")
+    ] = None,
 ) -> None:
     """Show what the nodes of a run have logged and printed.
 
@@ -112,8 +114,12 @@ def logs(
     field names as --json prints them, such as `delay_ns`. Naming a field that no event has is an error. --grep takes
     plain text, not a regular expression, and also searches tracebacks.
 
-    --where also takes `!=`, `<`, `<=`, `>` and `>=`, with units: `--where 'delay_ns>5ms'`. An event without the field
-    never matches. --context shows only the chosen nodes, and no event of --exclude. --tail counts those events, too.
+    --where also takes `!=`, `<`, `<=`, `>` and `>=`. A value may have a unit: `--where 'delay_ns>5ms'`. An event
+    without the field never matches. --context shows only the chosen nodes, and no event of --exclude. --tail counts
+    those events, too.
+
+    If --follow falls so far behind that a log has removed events which it has not shown, it says on standard error how
+    many it has missed, also with --json. That number includes the events that the filters would have left out.
 
     --trace takes the id of a message, the id of a W3C trace, or a `traceparent`. In a long chain of causes, it includes
     the first cause and the last 20. For a request that came from outside the topology, the logs are enough. For a later
@@ -121,21 +127,18 @@ def logs(
     """
     if level not in LEVELS:
         raise UserError(f"--level takes {', '.join(LEVELS)}, not {level!r}")
-    if named_node is not None:
-        if node not in (None, named_node):
-            raise UserError(f"logs takes one node or pattern, but got {named_node} and -n {node}; leave one out")
-        node = named_node
+    nodes = [each for each in dict.fromkeys([*(named_nodes or ()), node]) if each is not None]
     conditions = [WhereCondition(each) for each in fields or ()]
     trace_id = trace_id_in(trace or "")
     number = None if trace is None or trace_id else parse_id(trace)
     home, where = home_and_run(topology, folder, run, only_logs=number is None)
-    if follow:
-        warn_of_unknown_node(node, where)
+    for each_node in nodes if follow else ():
+        warn_of_unknown_node(each_node, where)
     screen = _EventFormatter(as_json, has_ids=bool(conditions or names or grep or trace))
     times = RunTimes(where)
     span = times.span(since, until, follows=follow)
-    tests = [each.holds for each in conditions] + _tests(node, level, times, span, names or (), grep)
-    scope = _tests(node, LEVELS[0], times, TimeSpan(), (), None) if context else []
+    tests = [each.holds for each in conditions] + _tests(nodes, level, times, span, names or (), grep)
+    scope = _tests(nodes, LEVELS[0], times, TimeSpan(), (), None) if context else []
     if excluded:
         is_excluded = _name_test(excluded)
         scope.append(lambda event: not is_excluded(event))
@@ -166,9 +169,10 @@ def logs(
             break
     if request is not None:
         request.say_what_is_left()
+    if not follow and (len(nodes) > 1 or not screen.has_shown):  # with --follow, it was said at the start
+        for each_node in nodes:
+            warn_of_unknown_node(each_node, where)
     if not screen.has_shown:
-        if not follow:  # else it was said at the start
-            warn_of_unknown_node(node, where)
         _explain_nothing(where, conditions, names or ())
         if trace_id:
             say(
@@ -194,7 +198,7 @@ def _followed(
     while True:
         with RunLog(where) as log:
             while not goes_on or newest == where.name:
-                yield log.read(may_fit=may_fit)
+                yield _next_batch(log, may_fit, is_last=False)
                 time.sleep(FOLLOW_S)
                 if home is None:
                     continue
@@ -203,13 +207,21 @@ def _followed(
                     newest = later[0] if goes_on else later[-1]
                     if not goes_on:
                         say(f"{where.name} has ended; follow {newest} with: {command_name()} logs -f -r {newest}")
-            yield log.read(is_last=True, may_fit=may_fit)
+            yield _next_batch(log, may_fit, is_last=True)
         say(f"{where.name} has ended; following {newest}")
         where = where.with_name(newest)
+        say_starts(log_starts(where))
+
+
+def _next_batch(log: RunLog, may_fit: Callable[[bytes], bool] | None, *, is_last: bool) -> Iterator[Event]:
+    """Return the events that were written since the last batch. Warn of those that are gone already."""
+    events = log.read(is_last=is_last, may_fit=may_fit)
+    say_missed(log.missed())
+    return events
 
 
 def _tests(
-    node: str | None,
+    nodes: Sequence[str],
     level: str,
     times: RunTimes,
     span: TimeSpan,
@@ -222,7 +234,7 @@ def _tests(
         (names, _name_test(names)),
         (level != LEVELS[0], lambda event: event.get("level", level) in wanted),
         (span != TimeSpan(), lambda event: span.has(times.at_ns(event))),
-        (node is not None, lambda event: is_like(node_of(event), node)),
+        (nodes, lambda event: any(is_like(node_of(event), each) for each in nodes)),
         (grep, lambda event: (grep or "") in _searched(event)),
     ]
     return [test for is_given, test in tests if is_given]
