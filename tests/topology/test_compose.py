@@ -202,7 +202,7 @@ def test_what_is_set_has_the_last_word_over_file_and_environment(folder: Path, m
     [
         ("a.salutatoin=x", "--set:1:1: nodes.a.settings.salutatoin: Greeter has no setting 'salutatoin'."),
         ("a.capacity=x", "--set:1:12: nodes.a.settings.capacity: expected a size"),
-        ("a.salutation=5", "--set:1:14: nodes.a.settings.salutation: expected str, found 5"),
+        ("a.salutation=[5]", "--set:1:14: nodes.a.settings.salutation: expected str, found a list"),
         ("c.salutation=x", "--set:1:1: there is no node 'c'. The nodes are: a, b."),
         ("a.salutation", "--set:1:1: expected NODE.SETTING=VALUE or VARIABLE=VALUE, found 'a.salutation'"),
         (".x=1", "--set:1:1: expected NODE.SETTING=VALUE or VARIABLE=VALUE, found '.x=1'"),

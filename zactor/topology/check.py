@@ -16,6 +16,7 @@ from zactor.topology.facts import asked_of, secrets_of
 from zactor.topology.imports import Imports
 from zactor.topology.links import Links, expand
 from zactor.topology.model import NodeSpec, node_name
+from zactor.topology.refitting import refit_settings
 from zactor.topology.settings import SettingProblem, convert_settings
 from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import check_topics
@@ -126,6 +127,8 @@ def check_settings(
     """Report the settings that do not fit a kind. If all fit, change their numbers to forms that keep all digits in
     JSON.
     """
+    if (written := tree.follow(*path)) is not None:
+        refit_settings(kind, settings, written, report)
     warnings: list[SettingProblem] = []
     _converted, problems = convert_settings(kind, settings, warnings)
     for warning in warnings:

@@ -1,7 +1,7 @@
 """Composes a topology's tree from its file, included files, variables and overrides.
 
 - `include: [base.yaml]` includes other files. Mappings are merged key by key; for any other value the including file
-  wins. A path in an included file is relative to that file.
+  wins. A path in an included file is relative to that file; `refitting.py` does that for settings.
 - `vars: {servers: 3}` defines `${servers}`. Alone, a variable keeps its type; within a text it becomes text.
 - `ZACTOR_SET` and `--set` change a setting (`store.capacity=1GiB`) or a variable (`servers=5`), in that order.
 
@@ -40,6 +40,8 @@ TEXT_LENGTH_MAX = 1 << 16
 
 VARIABLE = "ZACTOR_SET"
 """The environment variable with overrides, written as for `--set`, quoted as in a shell."""
+
+OPTION = "--set"
 
 Overrides = Mapping[str, Sequence[str]]
 """Overrides such as `store.capacity=1GiB`, by their source: `ZACTOR_SET` or `--set`. The last override wins."""
@@ -233,7 +235,11 @@ class Composer:
             value = variables[found[2]].value
             if isinstance(value, list | dict) or value is None:
                 self._report.add(tree.at, path, f"{found[2]} is {word(value)}, which cannot be part of a text")
-            return word(value) if isinstance(value, bool) else str(value)
+            part = word(value) if isinstance(value, bool) else str(value)
+            if variables[found[2]].written not in (None, part):
+                advice = f"""to keep it as it is written, quote it: {OPTION} '{found[2]}="..."'"""
+                self._report.add_notice(tree.at, f"{found[2]} was read as YAML, which changes its text here; {advice}")
+            return part
 
         filled = _REFERENCE.sub(fill, text)
         if len(filled) > TEXT_LENGTH_MAX:
@@ -267,7 +273,7 @@ def as_text(plain: Any) -> str:
 def overrides_from(words: Sequence[str]) -> Overrides:
     """Return the overrides of the environment, then those of the command line, which win. Raises `UserError`."""
     try:
-        return {VARIABLE: shlex.split(os.environ.get(VARIABLE, "")), "--set": words}
+        return {VARIABLE: shlex.split(os.environ.get(VARIABLE, "")), OPTION: words}
     except ValueError as problem:
         raise UserError(
             f"{VARIABLE} cannot be read: {problem}; this environment variable must follow the quoting rules of a shell"

@@ -92,6 +92,8 @@ class EnvReader:
         """Return a value as a text. A number keeps its digits: `007`, `1.10`."""
         if isinstance(tree.value, str):
             return tree.value
+        if tree.written is not None:
+            return tree.written
         found = _PLAIN.match(self._report.line(tree.at), tree.at.column - 1)
         if found is not None and scalar(found[0], self._report, tree.at).value == tree.value:
             return found[0]

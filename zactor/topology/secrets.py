@@ -88,13 +88,16 @@ class SecretReader:
     def _literal(self, tree: SourceTree) -> Any:
         """Return the value of a secret that is written out, or that comes from standard input by the override `@-`.
 
-        An override is also rewritten in `tree`: `@-` becomes `{file: /dev/stdin}`, and `@@text` becomes `@text`.
+        An override is also rewritten in `tree`: `@-` becomes `{file: /dev/stdin}`, `@@text` becomes `@text`, and
+        a number becomes its digits.
         """
         if self._is_marked(tree) and tree.value == "@-":
             tree.value = {"file": SourceTree("/dev/stdin", tree.at)}
             return _without_line_end(self._piped, "standard input")
         if self._is_marked(tree):
             tree.value = str(tree.value)[1:]
+        if tree.written is not None and tree.value is not None:
+            tree.value = tree.written
         return tree.plain()
 
     def _source(self, tree: SourceTree, steps: Steps) -> SecretSource | None:
@@ -173,12 +176,12 @@ def _secrets_in(annotation: Any, tree: SourceTree, steps: Steps) -> Iterator[tup
     inner = dict(enumerate(tree.value)) if isinstance(tree.value, list) else tree.value
     parts: Mapping[Any, SourceTree] = inner if isinstance(inner, dict) else {}
     for step, part in parts.items():
-        types = (_type_at(arm, step) for arm in arms)
+        types = (type_at(arm, step) for arm in arms)
         if (found := next((each for each in types if holds_secret(each)), None)) is not None:
             yield from _secrets_in(found, part, (*steps, step))
 
 
-def _type_at(kind: Any, step: str | int) -> Any:
+def type_at(kind: Any, step: str | int) -> Any:
     """Return the type of a field, an item or an entry of a type, or None."""
     own = typing.get_origin(kind) or kind
     arguments = typing.get_args(kind)

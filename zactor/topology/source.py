@@ -47,13 +47,17 @@ _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?"
 
 
 class SourceTree(msgspec.Struct, eq=False):
-    """A YAML value and its place. `keys` has the places of a mapping's keys. `size` and `depth` follow aliases."""
+    """A YAML value and its place. `keys` has the places of a mapping's keys. `size` and `depth` follow aliases.
+
+    `written` is the word of an override that was read as a number, a boolean or null, since it may mean a text.
+    """
 
     value: bool | float | Decimal | str | list[SourceTree] | dict[str, SourceTree] | None
     at: Position
     keys: dict[str, Position] = {}
     size: int = 1
     depth: int = 1
+    written: str | None = None
 
     def get(self, step: str | int) -> SourceTree | None:
         """Return the value under a key or an index, or None."""
@@ -108,8 +112,9 @@ def parse(
     `file` is the name for each `Position`. For a text that is only a part of a topology, such as an override, `start`
     is its place in that file, and `path` has the keys that lead to it.
     """
+    is_override = start is not None
     start = start or Position(1, 1, file)
-    builder = _Builder(report, start, path)
+    builder = _Builder(report, start, path, is_override=is_override)
 
     def blank_line(at: Position) -> None:
         for value in guess_values(report.line(at), at.line, builder.path):
@@ -130,7 +135,7 @@ def parse(
 
 def scalar(text: str, report: Diagnostics, at: Position, path: tuple[str, ...] = ()) -> SourceTree:
     """Return the value of a single unquoted word, with the meaning that it would have in a file."""
-    return SourceTree(_Builder(report, at, path).meaning(text), at)
+    return _Builder(report, at, path, is_override=True).plain_word(text)
 
 
 class _Open:
@@ -154,8 +159,9 @@ class _Open:
 class _Builder:
     """Builds a `SourceTree` from the scanner's events, without recursion."""
 
-    def __init__(self, report: Diagnostics, start: Position, path: tuple[str, ...]) -> None:
+    def __init__(self, report: Diagnostics, start: Position, path: tuple[str, ...], *, is_override: bool) -> None:
         self._above = path
+        self._is_override = is_override
         self.root: SourceTree | None = None
         self.at = start
         self._report = report
@@ -228,7 +234,7 @@ class _Builder:
         if is_plain and not text and self._open:
             # A missing value has no place of its own: the scanner reports that of the next word.
             self.at = self._open[-1].key_at
-        return self._add(SourceTree(self.meaning(text) if is_plain else text, self.at), event.anchor)
+        return self._add(self.plain_word(text) if is_plain else SourceTree(text, self.at), event.anchor)
 
     def _key(self, text: str, is_plain: bool) -> None:
         mapping = self._open[-1]
@@ -243,7 +249,12 @@ class _Builder:
             mapping.kept = False
             self._complain(f"duplicate key {word(text)}: it first appears in line {first.line}")
 
-    def meaning(self, text: str) -> bool | float | Decimal | str | None:
+    def plain_word(self, text: str) -> SourceTree:
+        """Return the tree of an unquoted word."""
+        value = self._meaning(text)
+        return SourceTree(value, self.at, written=text if self._is_override and not isinstance(value, str) else None)
+
+    def _meaning(self, text: str) -> bool | float | Decimal | str | None:
         """Return the value of an unquoted word by YAML's core schema: None, a boolean, a number or the text.
 
         Infinity and NaN, which JSON lacks, stay text until their type is known.

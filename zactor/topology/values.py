@@ -58,6 +58,9 @@ class Values:
         """Read a non-empty text. Return None after an error."""
         if isinstance(tree.value, str) and tree.value:
             return tree.value
+        if tree.written and tree.value is not None:
+            tree.value = tree.written  # the tree becomes the topology's text
+            return tree.written
         hint = "; quote it if it is text" if isinstance(tree.value, bool | int | float | Decimal) else ""
         self._report.add(tree.at, path, f"expected {form}, found {word(tree.value)}", hint)
         return None
