@@ -7,7 +7,9 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
+from msgspec import UNSET
 
+from zactor.contracts.outputs import rendered
 from zactor.kernel.formats.layouts import layout_of, reading
 from zactor.message import Message, Opaque, decoder
 from zactor.topics import key_of
@@ -27,7 +29,13 @@ def frames_of(message: Opaque, kind: type[Message[Any]]) -> list[bytes]:
         if convert is not None:
             body = encoded(convert(msgspec.msgpack.decode(body)))
     value = read(decoder(kind), kind, body)
-    return [key_of(value).encode(), words.encode(words.plain(value))]
+    try:
+        fields = words.encode(words.plain(value))
+    except TypeError:  # a model, a path or a secret: the fields get the form that the other gateways give them
+        types = _types_of(kind)
+        given = msgspec.structs.asdict(value)
+        fields = words.encode({name: rendered(item, types[name]) for name, item in given.items() if item is not UNSET})
+    return [key_of(value).encode(), fields]
 
 
 def message_of(frames: Sequence[bytes], kind: Any, tolerated: list[words.WrongValueError] | None = None) -> Any:

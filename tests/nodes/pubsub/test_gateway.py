@@ -10,14 +10,17 @@ from typing import TypedDict
 import msgspec
 import pytest
 import zmq
+from pydantic import BaseModel, Field, SecretStr
 
 import zactor
 from nodes.pubsub.frames import frames_of, message_of
 from tests.live.running import private_runtime
 from zactor.cli.main import run
+from zactor.contracts.inputs import accepted
 from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Opaque, encode
 from zactor.testing import Simulated
+from zactor.values.codec import packed
 from zactor.values.converting import WrongValueError
 
 READING = f"{Path(__file__).parents[3]}/configs/pipeline.py:Reading"
@@ -109,3 +112,31 @@ def test_a_key_that_was_overlooked_before_is_tolerated() -> None:
 
     assert message_of([b"k", b'{"limits":{"limt":1}}'], Configured, tolerated) == Configured(limits={})
     assert [each.path for each in tolerated] == [("limt",)]
+
+
+class Item(BaseModel):
+    name: str
+    unit_count: int = Field(1, alias="unitCount")
+    token: SecretStr | None = None
+
+
+class PrivateItem(Item):
+    margin: int = 5
+
+
+class Sold(Message[None]):
+    items: list[Item]
+    receipt: Path
+    note: str | msgspec.UnsetType = msgspec.UNSET
+
+
+def test_a_model_leaves_as_its_declared_fields_and_comes_back() -> None:
+    sold = accepted(Sold, b'{"items": [{"name": "tea"}], "receipt": "a/b"}', "json")
+    private = Sold(items=[PrivateItem(name="tea", token="hunter2")], receipt=Path("a"))
+
+    bodies = (msgspec.Raw(encode(packed(each, Sold))) for each in (sold, private))
+    frames, private_frames = (frames_of(Opaque(name=Sold.wire, body=body), Sold) for body in bodies)
+
+    assert json.loads(frames[1]) == {"items": [{"name": "tea", "unitCount": 1, "token": None}], "receipt": "a/b"}
+    assert message_of(frames, Sold) == sold
+    assert json.loads(private_frames[1])["items"] == [{"name": "tea", "unitCount": 1, "token": "**********"}]
