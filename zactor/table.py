@@ -15,6 +15,7 @@ from typing import Any, TypeAlias, TypeVar
 
 from zactor.errors import TooLarge
 from zactor.values.codec import PLAIN, encoded
+from zactor.values.notes import own_size
 from zactor.values.stored import dumps, loads
 
 K = TypeVar("K")
@@ -22,6 +23,9 @@ V = TypeVar("V")
 
 ROW_SIZE_MAX = 1 << 20
 """The most bytes of an encoded key with its value. Each change writes the whole row."""
+
+NOTED_SIZE_MAX = 4 * ROW_SIZE_MAX
+"""The same with the notes that the limit does not count (`zactor.values.notes`). Such a row still fits a message."""
 
 Row: TypeAlias = tuple[int, bytes, bytes]
 """A number that gives the order of insertion, the encoded key, and the encoded value.
@@ -140,7 +144,10 @@ def changed_rows(table: Table[K, Any], dumps: Callable[[Any], bytes] = dumps) ->
         if not encoded_key:
             encoded_key = encoded(key) if key.__class__ is int else dumps(key)  # a fast path, with the same bytes
         content = encoded(value) if value.__class__ is bytes else dumps(value)
-        if (size := len(encoded_key) + len(content)) > ROW_SIZE_MAX:
+        size = len(encoded_key) + len(content)
+        if ROW_SIZE_MAX < size <= NOTED_SIZE_MAX:
+            size = own_size(encoded_key) + own_size(content)
+        if size > ROW_SIZE_MAX:
             raise TooLarge(f"the row {key!r:.60} has {size:,} bytes, and at most {ROW_SIZE_MAX:,} are kept: split it")
         if content != before:
             changed[key] = number, encoded_key, content

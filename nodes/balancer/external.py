@@ -24,6 +24,7 @@ from zactor.context import Later
 from zactor.errors import ActorFailed
 from zactor.message import Message, Opaque
 from zactor.values.nested_arrays import inlined
+from zactor.values.notes import without_notes
 
 from .core import Balancer
 from .dialects import BARE, ERROR, MMI, REFUSALS, REQ, Address, Frames, WorkerCommand, WorkerDialect, learn, split
@@ -406,4 +407,4 @@ class ExternalWorkers:
 def frames_of(message: Opaque) -> Frames:
     """Return a message or an answer for an external program: the body with all nested arrays, and then the bulk."""
     body, blobs = inlined(message.body, message.blobs)
-    return [bytes(body), *map(bytes, blobs)]
+    return [without_notes(bytes(body)), *map(bytes, blobs)]

@@ -201,6 +201,7 @@ def _without_class_notes(plain: Any) -> Any:
             more = _without_class_notes(optional[0]) if optional else {}
             more.pop("was", None)
             more.pop("types", None)
+            more.pop("dump", None)
             return module, name, fields["value"] if "member" in more else fields, more
         case list():
             return list(map(_without_class_notes, plain))

@@ -1,4 +1,4 @@
-"""Names for the built-in messages that wrap a user's message: the start of a run, and the ask of a workflow.
+"""Names and bodies for the built-in messages that wrap a user's message: the start of a run, and the ask of a workflow.
 
 Users know only their own message, so logs name the inner message. See also `zactor.debug.formatting.unwrap`.
 """
@@ -10,12 +10,18 @@ from typing import Any
 import msgspec
 
 from zactor.kernel.cell import Cell
-from zactor.kernel.formats.layouts import MARK
+from zactor.kernel.formats.layouts import MARK, layout_of
 from zactor.kernel.versions import read_message
-from zactor.message import BUILT_IN, UNDECODABLE, Opaque
+from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, UNDECODABLE, Message, Opaque
+from zactor.values.bulk import split
+from zactor.values.codec import encoded
+from zactor.values.notes import fitted
 
 ENVELOPES = (f"{BUILT_IN}DurableAsk", f"{BUILT_IN}StartRun", f"{BUILT_IN}StartRunAgain")
 """The wire names of the messages whose first field is a `WrappedValue` with the message of a user."""
+
+OUTER_BYTES_MAX = 1024
+"""The most bytes that a built-in message and its letter have beside the body and the layout of a user's message."""
 
 
 class _Enclosed(msgspec.Struct, array_like=True):
@@ -24,6 +30,13 @@ class _Enclosed(msgspec.Struct, array_like=True):
 
 class _Envelope(msgspec.Struct, array_like=True):
     message: _Enclosed
+
+
+def enclosed(message: Message[object]) -> tuple[bytes, tuple[bytes, ...]]:
+    """Return the body and the pieces of a message that travels as bytes within a built-in message."""
+    body, blobs = split(message)
+    room = MESSAGE_SIZE_MAX - OUTER_BYTES_MAX - len(layout_of(message.__class__).text) - sum(map(len, blobs))
+    return fitted(encoded(body), room, message.wire), blobs
 
 
 def shown_name(message: Any) -> str:

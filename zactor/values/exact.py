@@ -114,6 +114,8 @@ class ExactForm:
 
     def _object(self, module: str, name: str, fields: Any, more: Any = None) -> Any:
         found = self._value(more or {})
+        if "given" in found:  # these set fields are a note for other actors: see `notes.py`
+            del found["set"]
         keys = _PARTS[:1] if self._is_canonical else _PARTS
         parts = {key: found[key] for key in keys if key in found}
         return {"$class": name if self._is_canonical else f"{module}.{name}", "value": self._value(fields), **parts}

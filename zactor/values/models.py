@@ -39,6 +39,7 @@ from zactor.values.shapes import (
     types_of,
 )
 from zactor.values.times import has_text
+from zactor.values.type_descriptions import describe_type
 
 _JSON_OPTIONS = ("use_enum_values", "json_encoders", "ser_json_bytes", "ser_json_timedelta", "ser_json_temporal")
 """The options of a model that make its dump differ from the usual JSON of its fields' types."""
@@ -50,6 +51,10 @@ _CHECKS = ("AfterValidator", "BeforeValidator", "Strict", "StringConstraints", "
 
 _SERIALIZERS = ("PlainSerializer", "WrapSerializer", "EncodedBytes", "EncodedStr")
 _TEXTS = (datetime.datetime, decimal.Decimal, datetime.date, uuid.UUID)
+_PLAIN_IN_DUMPS = (str, int, float, bool, type(None), *_TEXTS)
+
+_KEYS_OF_DUMPS = ("serialization", "serialization_exclude", "serialization_exclude_if", "computed_fields")
+"""The keys of a core schema that change the dump."""
 
 
 class Ambiguous(ValueError):
@@ -123,6 +128,25 @@ def is_shown_by_fields(value: Any) -> bool:
     return not value.__class__.__pydantic_computed_fields__ and _is_usual(value.__class__)(value)
 
 
+def is_usual(value: Any) -> bool:
+    """Return True only if a model certainly has an exact dump. This is much quicker than `exact_dump`."""
+    return _is_usual_model(value.__class__)(value)
+
+
+@functools.lru_cache(maxsize=4096)
+def has_plain_dump(kind: Any) -> bool:
+    """Return whether a reader without the class can make a model's dump of the model's stored form."""
+    for each in describe_type(kind).walk():
+        if each.sort == "single" and each.own not in _PLAIN_IN_DUMPS and not _is_email(each.own):
+            return False
+        if each.sort == "model" and (usual_fields(each.own) is None or chooses_own_keys(each.own)):
+            return False
+        if any(field.name != field.attribute or field.was for field in each.fields):
+            return False
+    parts = parts_of_schema(kind.__pydantic_core_schema__, skipped="serialization")
+    return not any(part.get(key) for part in parts for key in _KEYS_OF_DUMPS)
+
+
 def _is_usual(annotation: Any) -> Callable[[Any], bool]:
     """Return a quick test for values of a type: true only if pydantic's dump certainly reads back as the same value."""
     if is_model(annotation):
@@ -133,6 +157,8 @@ def _is_usual(annotation: Any) -> Callable[[Any], bool]:
     parts = typing.get_args(annotation)
     if annotation in (str, int, bool, type(None), datetime.date, uuid.UUID) or _is_simple_enum(annotation):
         return lambda value: value.__class__ is annotation
+    if own is typing.Literal and set(map(type, parts)) == {str}:
+        return lambda value: value.__class__ is str and value in parts
     if annotation in (float, decimal.Decimal):
         return lambda value: value.__class__ is annotation and math.isfinite(value)
     if annotation is datetime.datetime:

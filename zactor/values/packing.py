@@ -34,13 +34,14 @@ from zactor.values.array_pieces import ArrayPiece
 from zactor.values.classes import (
     GivenFields,
     attributes_in,
+    field_names,
     has_shape,
     is_shipped,
     may_change_when_made,
     without_imports,
 )
 from zactor.values.comparing import COLLECTIONS, fits, same
-from zactor.values.given_fields import types_checksum
+from zactor.values.given_fields import FRAMES_MAX, types_checksum
 from zactor.values.nested_arrays import current_piece
 from zactor.values.origins import module_for_receiver
 from zactor.values.plain import (
@@ -123,6 +124,10 @@ class _PackBuilder:
         self._kept = (Duration,) if self._checks_classes else ()
         self._is_message = hasattr(kind, "wire")
         self._made: list[tuple[Any, Pack | None]] = []  # no dict, since a type may have no hash
+
+    @functools.cached_property
+    def _given_writer(self) -> _GivenWriter:
+        return _GivenWriter(self._reader)
 
     def top(self, is_exact: bool) -> Pack | None:
         """Return the function that prepares values of the whole type for msgpack, or None if they need none."""
@@ -228,10 +233,11 @@ class _PackBuilder:
         return value.isoformat() if kind is datetime.datetime else value  # msgpack has no offsets
 
     def _model(self, kind: Any, value: Any) -> Any:
-        if value.__class__ is kind and (found := models.exact_dump(value)) is not None:
-            if self._is_message and value.__pydantic_fields_set__.__class__ is GivenFields:
-                with contextlib.suppress(Unkeepable):
-                    return Ext(DECLARED, _GivenWriter(self._reader).dumps(value))
+        is_of_kind = value.__class__ is kind
+        is_given = is_of_kind and self._is_message and value.__pydantic_fields_set__.__class__ is GivenFields
+        if is_given and (content := self._given_writer.with_set_fields(value)) is not None:
+            return Ext(DECLARED, content)
+        if is_of_kind and (found := models.exact_dump(value)) is not None:
             (dump,) = found
             return dump
         return self._exact(kind, value) if fits(kind, value) else self._checked(kind, value)
@@ -367,11 +373,59 @@ class _SentWriter(stored.ValueWriter):
 
 
 class _GivenWriter(_SentWriter):
-    """Writes a model that has an exact dump, and needs the stored form only for its set fields."""
+    """Writes a model that has an exact dump, and needs the stored form only for its set fields.
+
+    The models of a request differ mostly in their values. So the writer remembers all that stands around the fields.
+    """
+
+    def __init__(self, reader: ValueReader) -> None:
+        super().__init__(reader)
+        self._frames: dict[tuple[Any, ...], tuple[Any, str, str, msgspec.Raw]] = {}
+
+    def with_set_fields(self, model: Any) -> bytes | None:
+        """Encode a model. Return None if it has no exact dump, or no stored form."""
+        is_plain = models.has_plain_dump(model.__class__)
+        found = (None,) if is_plain and models.is_usual(model) else models.exact_dump(model)
+        if found is None:
+            return None
+        try:
+            if is_plain:
+                return self.dumps(model)
+            content = msgspec.msgpack.decode(self.dumps(model))
+        except Unkeepable:
+            return None
+        match content:
+            case [_, _, _, _, [_, keys, items]]:  # else the stored form is the dump
+                keys.append("dump")
+                items.append(encoded(*found))
+        return encoded(content)
+
+    def _packed(self, value: Any) -> Any:
+        kind = value.__class__
+        if not _is_usual_model(kind):
+            return super()._packed(value)
+        fields = value.__dict__
+        is_set = value.__pydantic_fields_set__
+        key = kind, tuple(fields), is_set.__class__, frozenset(is_set)
+        if (frame := self._frames.get(key)) is not None:
+            tag, module, name, more = frame
+            with contextlib.suppress(Unkeepable):  # `_model` then tries the dump
+                return tag, module, name, self._fields(kind, fields), more
+        packed = self._model(value)
+        if len(packed) == 5 and tuple(fields) == field_names(kind) and len(self._frames) < FRAMES_MAX:
+            tag, module, name, _, more = packed
+            self._frames[key] = tag, module, name, msgspec.Raw(encoded(more))
+        return packed
 
     def _beside_fields(self, value: Any) -> dict[str, Any]:
         more = super()._beside_fields(value)
         return more | {"types": types_checksum(value.__class__)} if is_model(value.__class__) else more
+
+
+@functools.lru_cache(maxsize=4096)
+def _is_usual_model(kind: type) -> bool:
+    """Return whether a class is a model whose `__dict__` has all of its values."""
+    return is_model(kind) and models.usual_fields(kind) is not None
 
 
 def _with_fields(fields: list[tuple[str, Pack]], value: Any) -> Any:

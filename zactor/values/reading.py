@@ -25,7 +25,7 @@ from zactor.values import arrays, classes, models, stored
 from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
 from zactor.values.comparing import fits
 from zactor.values.fields import tag_of
-from zactor.values.given_fields import given_dump, types_checksum
+from zactor.values.given_fields import FRAMES_MAX, given_dump, types_checksum
 from zactor.values.members import labelled_member
 from zactor.values.plain import Decode, decode_any, extension, simple_of, unchanged
 from zactor.values.renames import former_names_of, matched_names
@@ -62,6 +62,7 @@ _MAPS = frozenset((0xDE, 0xDF, *range(0x80, 0x90)))
 """The bytes with which an extension, an array and a map begin in msgpack."""
 
 _items = msgspec.msgpack.Decoder(list[Raw]).decode
+_parts_of_object = msgspec.msgpack.Decoder(tuple[Raw, str, str, Any, Raw], ext_hook=extension).decode
 _by_name = msgspec.msgpack.Decoder(dict[str, Raw]).decode
 
 
@@ -70,6 +71,8 @@ def value_of(kind: Any, plain: Any, inner: Callable[[Any, Any], Any] | None = No
 
     This is the decoder's `dec_hook`. `inner` is the hook for the value's parts, and by default this function.
     """
+    if plain.__class__ is kind:
+        return plain
     own = class_of(kind)
     if own is Ref and plain.__class__ is str:
         return simple_of(kind, plain)
@@ -137,6 +140,8 @@ class ValueReader:
     def __init__(self, kind: Any) -> None:
         self._kind = kind
         self._decoders: list[tuple[Any, Decode | None]] = []
+        self._found: dict[tuple[str, str], type] = {}
+        self._given_models: dict[tuple[str, str, bytes], tuple[type, Any, classes.GivenFields]] = {}
         self.decode: Decode = self.in_c(kind) or self.by_parts
 
     def in_c(self, kind: Any) -> Decode | None:
@@ -158,6 +163,9 @@ class ValueReader:
         may import one file under different names.
         """
 
+        if (found := self._found.get((module, name))) is not None:
+            return found
+
         def is_meant(kind: type) -> bool:
             return kind.__qualname__ == name and _may_be_same_file(kind.__module__, module)
 
@@ -171,7 +179,10 @@ class ValueReader:
             named = list(filter(is_meant, below))
         if not named:
             return class_named(module, name)
-        return min(named, key=lambda each: each.__module__ != module)  # the exact module first
+        found = min(named, key=lambda each: each.__module__ != module)  # the exact module first
+        if found in self.declared and len(self._found) < FRAMES_MAX:  # a subclass may be defined anew
+            self._found[module, name] = found
+        return found
 
     @functools.cached_property
     def declared(self) -> dict[type, None]:
@@ -183,9 +194,30 @@ class ValueReader:
     def _extension(self, code: int, content: memoryview) -> Any:
         if code not in OBJECTS:
             return extension(code, content, self._extension)
-        if code == DECLARED:
-            return self.of_stored(bytes(content))
-        return self.loose(bytes(content))
+        if code == LOOSE:
+            return self.loose(bytes(content))
+        stored_form = bytes(content)
+        return self._given_model(stored_form) if b"\xa5types" in stored_form else self.of_stored(stored_form)
+
+    def _given_model(self, content: bytes) -> Any:
+        """Decode as `of_stored` does, but quickly if a caller's model differs from an earlier one only in values."""
+        try:
+            _, module, name, fields, more = _parts_of_object(content)
+            key = module, name, bytes(more)
+            if (known := self._given_models.get(key)) is not None:
+                kind, names, is_set = known
+                fields = stored.unpacked(fields, unchanged, self._object)
+                if tuple(fields) == names and stored.FieldDump not in map(type, fields.values()):
+                    return classes.model_of(kind, fields, is_set)
+        except Exception:  # `of_stored` has another way, or the better error
+            return self.of_stored(content)
+        value = self.of_stored(content)
+        kind = value.__class__
+        if is_model(kind) and models.has_plain_dump(kind) and len(self._given_models) < FRAMES_MAX:
+            notes = stored.loads(bytes(more), unchanged, for_people=True)
+            if notes.keys() == {"types", "given", "set"} and notes["types"] == types_checksum(kind):
+                self._given_models[key] = kind, field_names(kind), classes.GivenFields(notes["set"])
+        return value
 
     def loose(self, content: bytes) -> Any:
         """Decode the stored form in a place of the type `Any`. An object of an unknown class becomes a dict."""

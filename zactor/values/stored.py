@@ -15,7 +15,7 @@ Classes and fields are found by name, so the code may change after a value was s
 objects only of the sorts of classes that `classes.py` lists. Sets are sorted, so equal sets have equal bytes in every
 process.
 
-`ValueWriter._packed` writes a value, and `_unpacked` and `object_of` read it.
+`ValueWriter._packed` writes a value, and `unpacked` and `object_of` read it.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ TAG = 6
 _SEQUENCES: dict[str, Any] = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 _MAPPINGS: dict[str, Any] = {kind.__name__: kind for kind in (dict, Counter, OrderedDict)}
 _FACTORIES: dict[str, Any] = _SEQUENCES | _MAPPINGS | {kind.__name__: kind for kind in (int, float, str, bool, deque)}
-# Each tag is stored, and needs a branch in `_unpacked` or an entry in `_SIMPLE`.
+# Each tag is stored, and needs a branch in `unpacked` or an entry in `_SIMPLE`.
 _OTHERS = (
     "deque", "defaultdict", "bytearray", "ref", "class", "other", "object", "time", "dump", "unset", "array", "tensor",
 )  # fmt: skip
@@ -88,6 +88,7 @@ class StoredObject(NamedTuple):
     - `set`: the fields of a model that were set explicitly.
     - `given`: True if `set` is a `GivenFields`.
     - `types`: the `types_checksum` of a model that was sent in place of its dump.
+    - `dump`: that dump, encoded, if the fields do not show it. Only `notes.py` reads it.
     - `arguments`: the type arguments of a generic model.
     - `member`: True for a member of an enum. For another process, `fields` also has a `label`: see `members.py`.
     - `was`: the former names of the fields, for another process.
@@ -181,7 +182,7 @@ class ValueWriter:
             return value
         if kind in (dict, Counter, OrderedDict):
             return _TAGS[kind.__name__], self._each(value), self._each(value.values())
-        if kind is list or kind is tuple:  # never without a tag: `_unpacked` takes each array for a tagged value
+        if kind is list or kind is tuple:  # never without a tag: `unpacked` takes each array for a tagged value
             return _TAGS[kind.__name__], self._each(value)
         if kind is set or kind is frozenset:
             return _TAGS[kind.__name__], sorted(self._each(value), key=encoded)
@@ -499,12 +500,12 @@ def loads(
         plain = decode_any(content)
         if plain.__class__ is not list:
             return plain
-        return _unpacked(plain, other, None if for_people else make or object_of)
+        return unpacked(plain, other, None if for_people else make or object_of)
     except Exception as problem:  # the user's classes check their values, and may raise anything
         raise ValueError(str(problem)) from None
 
 
-def _unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObject], Any] | None) -> Any:
+def unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObject], Any] | None) -> Any:
     """Rebuild a value from its decoded tags and parts. Without `make`, the result is for people, as in `loads`."""
     if value.__class__ is not list:
         return value
@@ -517,19 +518,19 @@ def _unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObj
     if name == "tensor":
         return arrays.tensor_for_people(first) if make is None else arrays.from_map(first, as_tensor=True)
     if name == "dump":
-        dump = _unpacked(first, other, make)
+        dump = unpacked(first, other, make)
         return dump if make is None else FieldDump(dump)
     if name in ("class", "object"):
         class_name, fields, *optional = rest
-        more = _unpacked(optional[0], other, make) if name == "object" else None
-        stored = StoredObject(module=first, name=class_name, fields=_unpacked(fields, other, make), more=more)
+        more = unpacked(optional[0], other, make) if name == "object" else None
+        stored = StoredObject(module=first, name=class_name, fields=unpacked(fields, other, make), more=more)
         return fields_for_people(stored) if make is None else make(stored)
-    items = [_unpacked(each, other, make) for each in first]
+    items = _each_unpacked(first, other, make)
     if name in _SEQUENCES or name == "deque":
         if make is None:
             return items
         return deque(items, maxlen=rest[0]) if name == "deque" else _SEQUENCES[name](items)
-    values = [_unpacked(each, other, make) for each in rest[0]]
+    values = _each_unpacked(rest[0], other, make)
     if make is None:
         return dict(zip(keys_for_people(items), values, strict=True))
     pairs = dict(zip(items, values, strict=True))
@@ -537,6 +538,10 @@ def _unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObj
         factory = rest[1]
         return defaultdict(factory and _FACTORIES[factory], pairs)
     return _MAPPINGS[name](pairs)
+
+
+def _each_unpacked(values: Any, other: Callable[[Any], Any], make: Callable[[StoredObject], Any] | None) -> list[Any]:
+    return [unpacked(each, other, make) if each.__class__ is list else each for each in values]
 
 
 _SIMPLE: dict[str, Callable[..., Any]] = {

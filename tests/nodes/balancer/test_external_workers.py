@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import enum
+from typing import Any
 from unittest import mock
 
 import pytest
 from msgspec import msgpack
+from pydantic import BaseModel
 
 from nodes.balancer.external import BEAT_S, BEATS_MISSED_MAX
 from nodes.balancer.invariants import RequestsAddUp
 from tests.nodes.balancer.test_envelopes import ANSWER, OLD, READY, WORKER, Outside
 from zactor import Actor, Message, on
+from zactor.contracts.inputs import accepted
 from zactor.testing import Stage
 
 
@@ -117,3 +121,45 @@ def test_the_judge_of_trials_notices_a_request_that_has_vanished(virtual, outsid
 
     with mock.patch.object(door, "asked", 2):
         assert RequestsAddUp()({"door": door}) == "door was asked for 2, of which 0 have ended and 1 are here"
+
+
+class Size(enum.Enum):
+    SMALL = 1
+
+
+class Item(BaseModel):
+    name: str
+    count: int = 1
+
+
+class Price(Message[Any], wire="shop.Price"):
+    item: Item
+    loose: Any = None
+
+
+class Pricer(Actor):
+    @on
+    def price(self, message: Price) -> Any:
+        return Size.SMALL
+
+
+def test_a_plain_worker_gets_a_callers_model_as_a_map_and_a_member_without_its_label(virtual: Stage) -> None:
+    outside = Outside(virtual, plain=Price.wire)
+    outside.say(b"w", b"READY")
+    item = accepted(Price, b'{"item": {"name": "tea"}}', "json").item
+
+    virtual.start_ask("door", Price(item=item, loose=Size.SMALL))
+
+    [(_, _, body)] = outside.hear(0.1)
+    dump, member = msgpack.decode(body)
+    assert dump == {"name": "tea", "count": 1}
+    assert msgpack.decode(member.data)[3] == {"value": 1}
+
+
+def test_a_plain_client_gets_a_member_without_its_label(virtual: Stage) -> None:
+    outside = Outside(virtual, plain=Price.wire, workers=[virtual.add("pricer", Pricer)])
+    virtual.settle()
+
+    [(_, _, body)] = outside.say(b"c", b"", msgpack.encode([{"name": "tea"}])) + outside.hear(0.1)
+
+    assert msgpack.decode(msgpack.decode(body).data)[3] == {"value": 1}

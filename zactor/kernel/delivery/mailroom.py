@@ -19,6 +19,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from msgspec import Raw
+
 from zactor.errors import ActorFailed, ActorStopped, AskCycle, ConnectionLost, Failure, Overloaded, TooLarge
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.asking.cancelling import TAKEN_BACK as TAKEN_BACK
@@ -43,9 +45,10 @@ from zactor.kernel.formats.wire import (
 )
 from zactor.kernel.queries import capacity
 from zactor.kernel.queries.work import FullMailboxes
-from zactor.message import NAME_LENGTH_MAX, Opaque, Ref, detached
+from zactor.message import MESSAGE_SIZE_MAX, NAME_LENGTH_MAX, Opaque, Ref, detached
 from zactor.values.bulk import Piece, copied_pieces, take_apart
-from zactor.values.codec import SCALARS
+from zactor.values.codec import SCALARS, encoded
+from zactor.values.notes import fitted
 from zactor.values.text import readable
 
 if TYPE_CHECKING:
@@ -170,8 +173,9 @@ class Mailroom:
                 kind = message.wire
                 (body, pieces) = take_apart(message)
                 layout = None if kind[:1] == "$" else layout_of(message.__class__)
+            if pieces:
+                body = _body_for(link, f"{kind} to {target.name}", body, pieces)
             if pieces and is_large(body, pieces):
-                _check_large(link, f"{kind} to {target.name}", size_of(body, pieces))
                 if lane.number != BULK and self._stays_full(link, link.lanes[BULK]):
                     return f"the outbox for process {link.process} is full"
                 lane = link.lanes[BULK]
@@ -241,8 +245,8 @@ class Mailroom:
                 elif value.__class__ not in SCALARS:
                     body, pieces = take_apart(value, None if ask.message is None else ask.message.answer)
                     layout = None if ask.message is None else answer_layout(ask.message)
-                if pieces and is_large(body, pieces):
-                    _check_large(link, "it", size_of(body, pieces))
+                if pieces:
+                    body = _body_for(link, "", body, pieces)
                 blobs = kernel.sharing.blobs_for([link], body, pieces) if pieces else ()
                 large_bytes = link.answer("$reply", sender, numbers, body, blobs, load, layout)
             except Exception as problem:  # it is too large, or has a value that cannot be encoded
@@ -364,10 +368,18 @@ class Mailroom:
             self.post_control(wait.target.peer, "$take_back", wait.target.name, asker.name, None, wait.id)
 
 
-def _check_large(link: PeerLink, what: str, size: int) -> None:
-    """Raise `TooLarge` if the other side of a link takes no large message."""
-    if objection := objection_to_large(link):
-        raise TooLarge(f"{what} has {size} bytes; {objection}")
+def _body_for(link: PeerLink, name: str, body: Any, pieces: tuple[Piece, ...]) -> Any:
+    """Return the body of a message with pieces. Raises `TooLarge` if it is large, and the link takes no such message.
+
+    `name` is empty for an answer.
+    """
+    if is_large(body, pieces) and (objection := objection_to_large(link)):
+        body = Raw(fitted(encoded(body), MESSAGE_SIZE_MAX - sum(map(len, pieces)), name or "an answer"))
+        if is_large(body, pieces):
+            what = name or "it"
+            size = size_of(body, pieces)
+            raise TooLarge(f"{what} has {size} bytes; {objection}")
+    return body
 
 
 def show_local_mail(kernel: Kernel, on_mail: Callable[[int, object], None]) -> None:

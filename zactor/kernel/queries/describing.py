@@ -20,8 +20,9 @@ from zactor.actor import Actor, describe
 from zactor.errors import ActorFailed, ActorStopped, Failure, Forbidden, Refused, UserError
 from zactor.kernel.cell import Cell, RemoteAsk
 from zactor.kernel.connections.link import PeerLink
+from zactor.kernel.envelopes import enclosed
 from zactor.kernel.formats.layouts import Layout, layout_of
-from zactor.kernel.formats.wire import Letter, split
+from zactor.kernel.formats.wire import Letter
 from zactor.kernel.queries.descriptions import (
     FieldArgument,
     KindDescription,
@@ -72,8 +73,8 @@ class Write(Message[Encoded], wire="$write"):
         """Return the answer for a node of this kind. Raises `UserError`."""
         warnings: list[str] = []
         message = built(_message(kind, self.message), self.words, warn=warnings.append)
-        body, blobs = split(message)
-        return Encoded(encoded(body), blobs, layout_of(type(message)), tuple(warnings))
+        body, blobs = enclosed(message)
+        return Encoded(body, blobs, layout_of(type(message)), tuple(warnings))
 
 
 class Show(Message[ShownAnswer], wire="$show"):
@@ -169,8 +170,8 @@ def _for_gateway(cell: Cell, query: Any) -> object:
             message = accepted(_message(kind, query.message), content, query.format)
         except WrongField as wrong:
             return Acceptance(None, wrong.path, readable(str(wrong)))
-        body, blobs = split(message)
-        return Acceptance(WireValue(encoded(body), blobs, layout_of(message.__class__)))
+        body, blobs = enclosed(message)
+        return Acceptance(WireValue(body, blobs, layout_of(message.__class__)))
     if query.is_published:
         output: Any = contracts.published_by(kind)[query.message]
     else:

@@ -60,12 +60,16 @@ from zactor.topics import (
 from zactor.tracing.current import outgoing
 from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import encoded, packer
+from zactor.values.notes import fitted, own_size
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
 
 SHARE = 2
 """Published messages fill at most half of an outbox, so that a `tell` to the same process still finds capacity."""
+
+PUBLISHED_BYTES_MAX = MESSAGE_SIZE_MAX - ENVELOPE_BYTES
+"""The most bytes of a published body, which has to fit into a letter with any envelope."""
 
 FANS_MAX = 10_000
 """The most cached fan-outs of one publisher. At this number the cache is cleared."""
@@ -230,6 +234,16 @@ def check_topic(publisher: type[Actor], topic: str, kind: type) -> None:
         check_sendable(kind)
 
 
+def _fitted_body(message: Message[object], body: bytes) -> bytes:
+    """Return the body with which a message is published. Raises `TooLarge`."""
+    body = fitted(body, PUBLISHED_BYTES_MAX, message.wire)
+    size = len(body)
+    if size > PUBLISHED_BYTES_MAX:
+        limit = f"at most {PUBLISHED_BYTES_MAX} are published"
+        raise TooLarge(f"{message.wire} has {size} bytes; {limit}, besides 1 GiB of arrays and Bulk fields")
+    return body
+
+
 def _count_key(published: KeyCounts, key: str | None) -> None:
     if key is not None and key not in published and (len(published) >= KEYS_MAX or len(key) > PATTERN_LENGTH_MAX):
         key = OTHER_KEYS
@@ -264,14 +278,12 @@ class Publishing:
         fan = state.fans.get(subject) or self._find_fan(cell, state, subject, message)
         value, pieces = (message, ()) if fan.is_plain else take_apart(message)
         body = encoded(value)
-        size = len(body)
-        if size > MESSAGE_SIZE_MAX - ENVELOPE_BYTES:
-            limit = f"at most {MESSAGE_SIZE_MAX - ENVELOPE_BYTES} are published"
-            raise TooLarge(f"{message.wire} has {size} bytes; {limit}, besides 1 GiB of arrays and Bulk fields")
+        if len(body) > PUBLISHED_BYTES_MAX:
+            body = _fitted_body(message, body)
         if pieces and topic.name in state.kept:  # the kept pieces must not change with the publisher's arrays
             message = detached(message)
             value, pieces = take_apart(message)
-            body = encoded(value)
+            body = _fitted_body(message, encoded(value))
         number = kernel.sequence + 1
         kernel.sequence = number
         kernel.unsent += 1  # the books count one message for each receiver instead
@@ -285,7 +297,7 @@ class Publishing:
         mail = Mail(message, number, current.id, current.root or number, kernel.hlc, cell, None, 0, trace)
         if topic.name in state.kept:
             kept = Mail(message if pieces else detached(message), number, mail.cause, mail.root, mail.hlc, cell)
-            size += sum(map(len, pieces))
+            size = own_size(body) + sum(map(len, pieces))
             state.kept[topic.name].add(key_of(message), _KeptMessage(topic.name, kept, body, pieces), size)
         kernel.surroundings.spread(fan, mail, body, pieces)
 

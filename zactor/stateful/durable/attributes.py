@@ -28,6 +28,7 @@ from zactor.table import Row, Table, changed_rows, is_touched, rows_of, settle, 
 from zactor.values.codec import PLAIN, decode_any, encoded
 from zactor.values.comparing import same
 from zactor.values.copying import copied
+from zactor.values.notes import own_size
 from zactor.values.shapes import is_array
 from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
 
@@ -223,8 +224,8 @@ class Attributes:
         except (Unkeepable, TooLarge):
             self._name_the_attribute(state)
             raise
-        if len(content) > STATE_SIZE_MAX:
-            size, name = max((len(dumps(value, self._number)), name) for name, value in state.items())
+        if len(content) > STATE_SIZE_MAX and own_size(content) > STATE_SIZE_MAX:
+            size, name = max((own_size(dumps(value, self._number)), name) for name, value in state.items())
             raise TooLarge(
                 f"{type(self._actor).__name__}.{name} has {size:,} bytes, and all attributes together may have "
                 f"{STATE_SIZE_MAX:,}: keep its items in a zactor.Table"

@@ -48,6 +48,7 @@ from zactor.stateful.feeds.writing import append_items, fit_feed
 from zactor.topics import Topic
 from zactor.tracing.current import make_current
 from zactor.values.codec import PLAIN
+from zactor.values.notes import own_size
 from zactor.values.text import readable
 
 if TYPE_CHECKING:
@@ -374,7 +375,7 @@ class DurableContext:
         count, size = self._amounts.get(channel, (0, 0))
         if not self.delivery.is_full(channel, count, size):
             _, body = kept
-            self._amounts[channel] = count + 1, size + len(body)
+            self._amounts[channel] = count + 1, size + own_size(body)
             # `EntityTap.finishing` knows this effect by its function, and unpacks the values by position.
             self._effects.append((self.delivery.add, (target.name, kept, detached(message))))
         elif target.drop:

@@ -18,7 +18,7 @@ from msgspec import Raw
 
 from zactor.errors import TooLarge
 from zactor.kernel.envelopes import shown_name_of_encoded
-from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, layout_of, unreadable_layout
+from zactor.kernel.formats.layouts import LAYOUT_BYTES_MAX, MARK, Layout, answer_layout, layout_of, unreadable_layout
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
 from zactor.stateful.durable.kept_conversion import (
     SHAPES_SIGN,
@@ -33,6 +33,7 @@ from zactor.stateful.durable.kept_conversion import (
 )
 from zactor.values.changes import Shapes, decode_shapes, shapes_of
 from zactor.values.codec import PLAIN, check_readable, encoded, packed
+from zactor.values.notes import fitted
 from zactor.values.shapes import byte_fields
 
 CLASS = "c"  # the name of the class, and its version
@@ -67,6 +68,9 @@ NODE = "g"  # says that a journal has this actor
 
 BODY_SIZE_MAX = MESSAGE_SIZE_MAX - (64 << 10)
 """Bytes of a message or an answer that is kept. The rest is for its envelope."""
+
+WRAPPING_SIZE_MAX = 2 * LAYOUT_BYTES_MAX
+"""The bytes that a message of zactor may have beyond that limit, for the layout of the user's value within it."""
 
 _SMALL = frozenset((int, float, bool, type(None)))
 
@@ -152,9 +156,9 @@ class Entries:
             hint = "let a plain actor beside it send the others"
             raise TypeError(f"a durable actor sends messages without Bulk, not a {type(message).__name__}: {hint}")
         kind = message.__class__
-        body = _body_of(message.wire, packed(message, kind))
-        check_readable(kind, body)
         inner_type = getattr(kind, "_inner_type", None)  # a message of zactor that has a value of the user
+        body = _body_of(message.wire, packed(message, kind), 0 if inner_type is None else WRAPPING_SIZE_MAX)
+        check_readable(kind, body)
         kept_type = type_of_kept("message", kind, body) if inner_type is None else inner_type(message)
         return self._kind(message.wire, layout_of(kind), kept_type), body
 
@@ -247,9 +251,10 @@ class Entries:
         return Opaque(name=new.wire, body=Raw(new.body), layout=written.layout if new.is_inner else new.layout)
 
 
-def _body_of(what: str, value: object) -> bytes:
+def _body_of(what: str, value: object, uncounted_size: int = 0) -> bytes:
     body = encoded(value)
-    if len(body) > BODY_SIZE_MAX:
+    size_max = BODY_SIZE_MAX + uncounted_size
+    if len(body) > size_max and len(body := fitted(body, size_max, what)) > size_max:
         raise TooLarge(f"{what} has {len(body):,} bytes, and at most {BODY_SIZE_MAX:,} are kept")
     return body
 

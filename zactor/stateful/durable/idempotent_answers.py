@@ -16,12 +16,13 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.message import Message
-from zactor.stateful.durable.client_sessions import answer_size
+from zactor.stateful.durable.client_sessions import ANSWER_SIZE
 from zactor.stateful.durable.entries import IDEMPOTENT, Entries, KeptAnswer
 from zactor.stateful.durable.idempotency import AnswerErased, digest
 from zactor.stateful.erasing.answers import erased_answer
 from zactor.values.comparing import same
 from zactor.values.exact import exact_json
+from zactor.values.notes import own_size
 from zactor.values.secret import Secret, has_secret, marked
 
 LIFETIME_NS = 24 * 3600 * 10**9
@@ -51,14 +52,15 @@ class IdempotentAnswers:
         self._entries = entries
         found = {name: IdempotentAnswer(*entry) for name, entry in entries.of(IDEMPOTENT)}
         self._expiry = sorted((entry.expires_ns, name) for name, entry in found.items())  # a heap
-        self._size = sum(answer_size(entry.answer) for entry in found.values())
+        self._size = sum(_answer_size(entry.answer) for entry in found.values())
         self._has_hidden = any(" " not in name for name in found)
         self._by_entity: dict[str, set[str]] | None = None  # made at the first erasure
 
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two turns."""
         found = {name: IdempotentAnswer(*entry) for name, entry in self._entries.of(IDEMPOTENT)}
-        assert sum(answer_size(each.answer) for each in found.values()) == self._size, "the size is that of all answers"
+        size = sum(_answer_size(each.answer) for each in found.values())
+        assert size == self._size, "the size is that of all answers"
         planned_ns = {expires_ns for expires_ns, _ in self._expiry}
         assert all(each.expires_ns in planned_ns for each in found.values()), "each idempotency key will expire"
         if self._by_entity is not None:
@@ -91,7 +93,7 @@ class IdempotentAnswers:
         """Keep the answer for a new idempotency key, with the hashes of message and request."""
         self._entries.put(IDEMPOTENT + name, (now_ns + LIFETIME_NS, message, request, answer))
         heapq.heappush(self._expiry, (now_ns + LIFETIME_NS, name))
-        self._size += answer_size(answer)
+        self._size += _answer_size(answer)
         if self._by_entity is not None:
             self._by_entity.setdefault(_entity_in(name), set()).add(name)
 
@@ -99,13 +101,13 @@ class IdempotentAnswers:
         """Give an entry another form of its answer."""
         entry = IdempotentAnswer(*self._entries.values[IDEMPOTENT + name])
         self._entries.put(IDEMPOTENT + name, tuple(entry._replace(answer=answer)))
-        self._size += answer_size(answer) - answer_size(entry.answer)
+        self._size += _answer_size(answer) - _answer_size(entry.answer)
 
     def _drop(self, name: str) -> None:
         entry = self._entries.values.get(IDEMPOTENT + name)
         if entry is None:
             return
-        self._size -= answer_size(IdempotentAnswer(*entry).answer)
+        self._size -= _answer_size(IdempotentAnswer(*entry).answer)
         self._entries.drop(IDEMPOTENT + name)
         if self._by_entity is not None and (key := _entity_in(name)):
             self._by_entity[key].remove(name)
@@ -136,9 +138,9 @@ class IdempotentAnswers:
             self._drop(name)  # an older version does not see a hashed name, and may have made the entry again
             self._has_hidden = True
         else:
-            self._size -= answer_size(entry.answer)
+            self._size -= _answer_size(entry.answer)
         self._entries.put(IDEMPOTENT + name, tuple(entry._replace(answer=answer)))
-        self._size += answer_size(answer)
+        self._size += _answer_size(answer)
 
     def _index(self) -> dict[str, set[str]]:
         if self._by_entity is None:
@@ -182,3 +184,8 @@ def _defaults(kind: type) -> list[tuple[str, Any]]:
         (each.name, each.default_factory() if each.default_factory in (list, dict, set) else each.default)
         for each in msgspec.structs.fields(kind)
     ]
+
+
+def _answer_size(answer: KeptAnswer) -> int:
+    """Return the bytes with which an answer counts towards `SIZE_MAX`."""
+    return ANSWER_SIZE + sum([own_size(part) if isinstance(part, bytes) else len(part) for part in answer])

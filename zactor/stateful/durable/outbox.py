@@ -18,6 +18,7 @@ import msgspec
 from zactor.kernel.cell import Mail
 from zactor.message import Message
 from zactor.stateful.durable.entries import Kept
+from zactor.values.notes import own_size
 
 MESSAGES_MAX = 10_000
 SIZE_MAX = 64 << 20
@@ -108,7 +109,7 @@ class Outbox:
         self._size = 0
         for message in self.messages:
             _, body = message.kept
-            self._size += len(body)
+            self._size += own_size(body)
         self._sent = 0  # the count of messages at the head that are in flight
         self._window = 1 if log.needs_proof else min(WINDOW_FIRST, WINDOW_MAX)
 
@@ -145,7 +146,7 @@ class Outbox:
         else:
             self.unread += 1
         _, body = message.kept
-        self._size += len(body)
+        self._size += own_size(body)
         return message.number
 
     def load(self) -> bool:
@@ -169,7 +170,7 @@ class Outbox:
             message = self.messages.popleft()
             self.log.remove(message.number)
             _, body = message.kept
-            self._size = max(0, self._size - len(body))  # messages that were unread at the start never counted
+            self._size = max(0, self._size - own_size(body))  # messages that were unread at the start never counted
             self._sent = max(0, self._sent - 1)
             self._window = min(WINDOW_MAX, self._window + 1)
 

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from typing import Any
 
 from zactor.errors import Failure, TooLarge
+from zactor.table import NOTED_SIZE_MAX, ROW_SIZE_MAX
+from zactor.values.notes import fitted, own_size
 from zactor.values.stored import Unkeepable, dumps
 
 VALUE_SIZE_MAX = 900 << 10
@@ -28,7 +30,10 @@ def stored_value(value: Any, what: str, encode: Callable[[object], bytes] = dump
         content = encode(value)
     except Unkeepable as problem:
         raise NotStorable(f"{what} cannot be stored: {str(problem).partition(', or let a plain')[0]}") from None
-    if len(content) > VALUE_SIZE_MAX:
+    if len(content) <= VALUE_SIZE_MAX:
+        return content
+    size = own_size(content)
+    if size > VALUE_SIZE_MAX:
         hint = "store it elsewhere, and pass on where it is"
-        raise TooLarge(f"{what} has {len(content):,} bytes, and at most {VALUE_SIZE_MAX:,} are stored: {hint}")
-    return content
+        raise TooLarge(f"{what} has {size:,} bytes, and at most {VALUE_SIZE_MAX:,} are stored: {hint}")
+    return fitted(content, NOTED_SIZE_MAX - (ROW_SIZE_MAX - VALUE_SIZE_MAX), what)

@@ -9,7 +9,7 @@ Read `open`, `_finish`, then `save`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, MutableMapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.actor import Handler
@@ -32,6 +32,7 @@ from zactor.stateful.entities.messages import NoSuchEntity
 from zactor.stateful.feeds.messages import FeedOwner, ReadFeed
 from zactor.stateful.feeds.writing import feed_of, follow_on
 from zactor.values.codec import decode_any
+from zactor.values.notes import own_size
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.recorded import EntityTap
@@ -142,7 +143,7 @@ class Entity(DurableContext):
 
     # Beyond 30 attributes in its `__dict__`, Python would give each object its own keys: 1.7 KB.
     __slots__ = (
-        "_counters", "_first", "_head", "_is_erasing", "_sender", "_shared", "_tap",
+        "_counters", "_first", "_head", "_is_erasing", "_notes_by_body", "_sender", "_shared", "_tap",
         "key", "may_refuse", "memory", "place", "record", "segment", "shard", "shell", "size", "slot", "variables",
     )  # fmt: skip
 
@@ -166,6 +167,7 @@ class Entity(DurableContext):
         self.memory: Any = None
         self.may_refuse = False
         self._is_erasing = False
+        self._notes_by_body: dict[bytes, int] | None = None
         self.segment = -1  # the segment of the recording that has its entries
         self._tap: EntityTap | None = None  # while the entity is recorded or replayed
         self._actor = None
@@ -473,13 +475,22 @@ class Entity(DurableContext):
             size_max = runtime.entity_size_max or ENTITY_SIZE_MAX
             may_be_too_large = size > size_max and size > self.size  # an entity above the limit may shrink
             if may_be_too_large:
-                size -= feed_size(entries)  # only now, since this reads all entries
+                size -= feed_size(entries) + self._notes_size()  # only now, since both read all entries
             if may_be_too_large and size > size_max:
                 entries.timer_classes.clear()
                 self._is_erasing = True  # `_undo` then drops the object, which the entries have followed already
                 most = f"an entity may have {size_max >> 20} MiB"
                 raise TooLarge(f"{self.name} would have {size:,} bytes with its tables, and {most}: use more keys")
         return has_changed
+
+    def _notes_size(self) -> int:
+        """Return the bytes of the notes in the entity's values, without the feed. See `zactor.values.notes`."""
+        known = self._notes_by_body or {}  # to decode all rows at each commit would take a second
+        values = [value for name, value in self.entries.values.items() if name[0] != FEED]
+        bodies = list(_bodies_in((*values, *self.timers.changes.values())))
+        found = {body: known[body] if body in known else len(body) - own_size(body) for body in bodies}
+        self._notes_by_body = found
+        return sum(map(found.__getitem__, bodies))
 
     def _undo(self) -> None:
         if self._first is not None or self._is_erasing:
@@ -656,6 +667,15 @@ class Entity(DurableContext):
 def feed_size(entries: Entries) -> int:
     """Return the part of an entity's size that its feed has. A feed has its own bounds."""
     return sum(_size_of(value) for _, value in entries.of(FEED))
+
+
+def _bodies_in(values: Iterable[object]) -> Iterator[bytes]:
+    """Yield the encoded values within some entries."""
+    for each in values:
+        if isinstance(each, bytes):
+            yield each
+        elif isinstance(each, tuple | list):
+            yield from _bodies_in(each)
 
 
 def _begins_step(values: tuple[object, ...]) -> bool:

@@ -28,6 +28,7 @@ from zactor.errors import Corrupt, TooLarge, Unhandled
 from zactor.kernel.addresses import WhoLeads
 from zactor.kernel.asking.numbered import Numbering
 from zactor.kernel.cell import NOTHING, Cell, Mail, Published, Wait
+from zactor.kernel.envelopes import enclosed
 from zactor.kernel.formats.layouts import Layout, layout_of
 from zactor.kernel.runtime import class_of
 from zactor.kernel.versions import find_handler, read_message
@@ -40,8 +41,6 @@ from zactor.stateful.entities.messages import ListPublished, OfferedMessage, Off
 from zactor.stateful.entities.published_progress import IdSpan, PublishedProgress, is_same_life
 from zactor.stateful.entities.remembered import REMEMBERED_SIZE_MAX, ForgottenRun, Publication, RememberedMessages
 from zactor.stateful.entities.store import HEARTBEAT_NS, CommittedRows, NotCached
-from zactor.values.bulk import split
-from zactor.values.codec import encoded
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.runtime import EntityRuntime
@@ -424,9 +423,8 @@ def _packed(publication: Publication) -> OfferedMessage:
         blobs = message.blobs
         layout = message.layout
     else:
-        value, blobs = split(message)
+        body, blobs = enclosed(message)
         wire = message.wire
-        body = encoded(value)
         layout = layout_of(message.__class__)
     numbers = mail.id, mail.cause, mail.root, mail.hlc, publication.previous
     return OfferedMessage(publication.publisher, *numbers, wire, body, tuple(map(bytes, blobs)), *(layout or ()))

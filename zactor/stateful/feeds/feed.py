@@ -17,7 +17,7 @@ append writes only items, and a reset looks for the items that it takes back. Re
 from __future__ import annotations
 
 import bisect
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -26,6 +26,7 @@ import msgspec
 from zactor.stateful.durable.entries import FEED, FEED_SHAPES, Entries, with_shapes
 from zactor.stateful.feeds.messages import FeedItem, FeedPage, Missed, Reset, WrongOffset
 from zactor.values.changes import Migration, are_current, classes_named_in, decode_shapes
+from zactor.values.notes import own_size
 from zactor.values.stored import Unkeepable, dumps_for_readers, has_objects
 
 ITEMS = 10_000
@@ -33,7 +34,7 @@ ITEMS_MAX = 100_000
 """The default and the highest `feed_items` of a class. An object is loaded with its whole feed."""
 
 SIZE_MAX = 8 << 20
-"""Bytes of the items that a feed keeps."""
+"""Bytes of the items that a feed keeps, without their notes."""
 
 DROPPED_RANGES_MAX = 256
 """Ranges of dropped items that are remembered for the reset of an attempt. Each drop writes them all again."""
@@ -151,7 +152,7 @@ _read_reset = msgspec.msgpack.Decoder(Reset).decode
 class Feed:
     """The feed in some entries. The kept items have the numbers from `first` to `last`, and `size` bytes."""
 
-    __slots__ = ("_by_source", "_entries", "_old_resets", "attempts", "first", "head", "last", "size")
+    __slots__ = ("_by_source", "_entries", "_old_resets", "_size_of", "attempts", "first", "head", "last", "size")
 
     def __init__(self, entries: Entries) -> None:
         self._entries = entries
@@ -160,6 +161,7 @@ class Feed:
         self.attempts: dict[str, OpenAttempt] = {}  # by idempotency key
         self._old_resets: dict[int, bytes] = {}  # by number
         self.size = 0
+        self._size_of: Callable[[bytes], int] = len  # `own_size` decodes each item, so only a full feed uses it
         numbers = []
         for name, value in values.items() if FEED in values else ():
             if name.startswith(ITEM):
@@ -189,7 +191,7 @@ class Feed:
         entries = self._entries
         for body in bodies:
             self.last += 1
-            self.size += len(body)
+            self.size += self._size_of(body)
             entries.put(f"{ITEM}{self.last}", (source, body))
         if classes := classes_named_in(b"".join(bodies)):
             before = entries.values.get(FEED_SHAPES)
@@ -200,6 +202,10 @@ class Feed:
 
     def shrink(self, count_max: int) -> None:
         """Drop the oldest items until the feed is within its bounds."""
+        if self.size > SIZE_MAX and self._size_of is len:
+            self._size_of = own_size
+            items = (self._entries.values[f"{ITEM}{number}"] for number in range(self.first, self.last + 1))
+            self.size = sum(own_size(body) for _, body in items)
         changed: dict[str, OpenAttempt] = {}
         while self.last - self.first >= count_max or self.size > SIZE_MAX:
             name = f"{ITEM}{self.first}"
@@ -212,7 +218,7 @@ class Feed:
             elif source == RESET:
                 self._keep_old_reset(self.first, body)
             self.first += 1
-            self.size -= len(body)
+            self.size -= self._size_of(body)
         for attempt in changed.values():
             self._entries.put(ATTEMPT + attempt.key, _encode(attempt))
         if self.first > self.last:

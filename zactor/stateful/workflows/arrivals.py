@@ -24,6 +24,7 @@ from zactor.stateful.workflows.history import PATCH, read_turn, spell_out_functi
 from zactor.table import Table
 from zactor.values.classes import class_named
 from zactor.values.codec import encode
+from zactor.values.notes import own_size
 from zactor.values.reading import DECLARED
 
 _STORED = "$stored"
@@ -88,7 +89,7 @@ class Backlog(deque[Arrived]):
     def write(self, table: Table[int, bytes], run_size: int) -> list[StepArrival | AnswerArrival]:
         """Store all arrivals. Return the new results and answers for which there is no room."""
         left_out: list[StepArrival | AnswerArrival] = []
-        size = sum(map(len, table.values())) if run_size > ARRIVALS_SIZE_MAX else 0
+        size = sum(map(own_size, table.values())) if run_size > ARRIVALS_SIZE_MAX else 0
         for each in self:
             row = stored(each.arrival)
             lacks_room = not each.has_waited and size > ARRIVALS_SIZE_MAX
@@ -99,7 +100,7 @@ class Backlog(deque[Arrived]):
             while key in table:
                 key += 1
             table[key] = row
-            size += len(row)
+            size += own_size(row)
         return left_out
 
     def replace(self, change: Callable[[Any], RunArrival | None]) -> None:

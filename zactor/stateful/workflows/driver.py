@@ -105,6 +105,7 @@ from zactor.stateful.workflows.turns import (
     step_turn,
     time_turn,
 )
+from zactor.values.notes import own_size
 from zactor.values.secret import Secret
 from zactor.values.text import readable
 
@@ -195,7 +196,7 @@ class RunDriver:
         run.trace_signal(message)
         waiting = run.attributes.get(SIGNALS, {})
         may_be_large = run.context.size + len(body) > SIGNALS_SIZE_MAX  # else nobody needs to add up the signals
-        is_full = may_be_large and sum(map(len, waiting.values())) + len(body) > SIGNALS_SIZE_MAX
+        is_full = may_be_large and sum(map(own_size, (*waiting.values(), body))) > SIGNALS_SIZE_MAX
         execution = run.load() if (len(waiting) > SHORT_TURNS or is_full) and header.status == RUNNING else None
         is_awaited = execution is not None and any(message.wire in each.details for each in execution.receiving)
         if (len(waiting) >= SIGNALS_MAX or is_full) and not is_awaited:  # else the run could never take the others
@@ -499,7 +500,7 @@ class RunDriver:
             return
         run.attributes[HISTORY][execution.turns - 1] = row
         run.values.note_turn(turn, has_failed=main.error is not None)
-        execution.size += len(row)
+        execution.size += own_size(row)
         if turn.event == RETRYING or FAILING in run.attributes or execution.resumed_turn == execution.turns:
             run.note_failing(execution, turn, None if arrived is None else arrived.arrival)
         if LOSSES in run.attributes:

@@ -58,6 +58,7 @@ from zactor.stateful.workflows.run_loop import RunLoop, TurnInterrupted
 from zactor.tracing.current import entered
 from zactor.tracing.replayed import ReplayedCode, replayed_code
 from zactor.values import droppable_fields
+from zactor.values.notes import own_size
 from zactor.values.stored import dumps, loads
 
 CLEANUPS_MAX = 100
@@ -303,7 +304,7 @@ class Execution:
             raise
         if self.calls.purpose == "rewrite":
             self.calls.pythons.add_mark(turn.commands)
-        self.size += len(row)
+        self.size += own_size(row)
         self.outputs.clear()
 
     def turn(self, turn: RunTurn) -> None:

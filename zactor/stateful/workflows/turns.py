@@ -45,8 +45,9 @@ from zactor.stateful.workflows.history import (
 )
 from zactor.stateful.workflows.messages import StepCancelled
 from zactor.stateful.workflows.retrying import failed_attempt, has_next_attempt
-from zactor.table import ROW_SIZE_MAX
+from zactor.table import NOTED_SIZE_MAX, ROW_SIZE_MAX
 from zactor.topics import Topic
+from zactor.values.notes import own_size
 
 _NONE = stored_value(None, "")
 
@@ -128,11 +129,12 @@ def outcome_of(workflow: Any, value: Any, error: BaseException | None) -> bytes:
 def row_of(execution: Execution, turn: RunTurn) -> bytes:
     """Encode a turn. Raises `TurnFull` and `HistoryFull`. The turn that ends a history always has room there."""
     row = stored(turn)
-    if len(row) > ROW_SIZE_MAX - 16:  # the table also counts the row's key, and the header of the bytes
-        raise row_full(len(row))
+    size = own_size(row) if len(row) <= NOTED_SIZE_MAX - 16 else len(row)
+    if size > ROW_SIZE_MAX - 16:  # the table also counts the row's key, and the header of the bytes
+        raise row_full(size)
     size_max = RESULTS_SIZE_MAX + RESERVE_SIZE if execution.is_cancelled else RESULTS_SIZE_MAX
     assert execution.main is not None
-    if execution.size + len(row) > size_max and not execution.main.is_done:
+    if execution.size + size > size_max and not execution.main.is_done:
         raise results_full(execution.address)
     return row
 
@@ -173,7 +175,7 @@ def count_outputs(execution: Execution, encoded: dict[int, WrappedValue], sent: 
         command = promise.command
         if command.sort == ASK or (command.sort == TELL and not promise.details.target.drop):
             value = encoded[promise.number]
-            size = len(value.body) + (len(value.layout) + ASK_OVERHEAD if command.sort == ASK else 0)
+            size = own_size(value.body) + (len(value.layout) + ASK_OVERHEAD if command.sort == ASK else 0)
             if not together.add(command.target, size):
                 has_room = False  # not raised yet: a turn that is too large by itself must not be repeated
             if not alone.add(command.target, size):

@@ -1,0 +1,78 @@
+"""The largest value that 0.7.0 took passes each place with a limit, although this version adds notes to the value."""
+
+import subprocess
+
+import pytest
+
+from tests.compatibility.limit_places import LINES, PLACES, Order, Status, order, through
+from tests.support.older import ROOT, python_with
+
+pytestmark = [pytest.mark.costly, pytest.mark.platform]
+
+# By place: the largest `pad` under 0.7.0, and words of the error for one byte more. A size is that without the notes.
+LARGEST = {
+    "message": (8_376_253, "has 8388609 bytes; at most 8388608"),
+    "reply": (8_376_255, "has 8388609 bytes; at most 8388608"),
+    "stream": (8_372_200, "has 8384513 bytes, but the limit is 8384512"),
+    "topic": (8_359_912, "has 8372225 bytes; at most 8372224"),
+    "map": (8_376_225, "has 8388609 bytes; at most 8388608"),
+    "attribute": (49_405, "all attributes together may have 65,536"),
+    "row": (1_032_472, "has 1,048,577 bytes, and at most 1,048,576"),
+    "entity": (822_738, "an entity may have 16 MiB"),
+    "timer": (8_310_760, "has 8,323,073 bytes, and at most 8,323,072"),
+    "told": (8_310_760, "has 8,323,073 bytes, and at most 8,323,072"),
+    "outbox": (7_444_228, "10,000 messages or 64 MiB"),
+    "kept answer": (8_310_760, "has 8,323,073 bytes, and at most 8,323,072"),
+    "argument": (905_272, "has 921,601 bytes, and at most 921,600"),
+    "item": (904_497, "has 921,601 bytes, and at most 921,600"),
+    "feed": (821_757, "it has not arrived"),
+    "input": (905_497, "has 921,601 bytes, and at most 921,600"),
+    "step": (905_497, "has 921,601 bytes, and at most 921,600"),
+    "history": (882_533, "has 12 MiB, which is the most"),
+    "signal": (905_497, "has 921,601 bytes, and at most 921,600"),
+    "signals": (822_757, "16 MiB of signals wait"),
+    "ask": (8_310_618, "has 8,323,073 bytes, and at most 8,323,072"),
+    "answer": (905_497, "has 921,601 bytes, and at most 921,600"),
+    "result": (905_497, "has 921,601 bytes, and at most 921,600"),
+}
+ASK_GAIN = 142  # the description of an ask's message does not count any more
+
+WITHOUT_ROOM = {"message", "reply", "stream", "topic", "map", "timer", "told", "kept answer", "ask"}
+"""The places whose largest value fills a frame, and so loses its notes."""
+
+places = pytest.mark.parametrize("place", PLACES)
+
+
+@places
+def test_the_largest_value_of_0_7_passes(virtual, place, recwarn, monkeypatch):
+    monkeypatch.setattr("zactor.errors._warned", {})
+    pad, _ = LARGEST[place]
+
+    arrived = through(virtual, place, pad)
+
+    assert isinstance(arrived, Order), arrived
+    assert (len(arrived.text), arrived.lines, arrived.statuses) == (pad, order(0).lines, [Status.PAID] * LINES)
+    has_lost_notes = "comment" in arrived.lines[0].model_fields_set
+    is_warned = any("too large to say which fields" in str(each.message) for each in recwarn)
+    assert has_lost_notes == is_warned == (place in WITHOUT_ROOM)
+
+
+@places
+def test_a_larger_value_is_refused_with_the_size_that_the_user_sent(virtual, place):
+    pad, words = LARGEST[place]
+
+    assert words in through(virtual, place, pad + 1 + (ASK_GAIN if place == "ask" else 0))
+
+
+@pytest.mark.extra
+def test_these_are_the_largest_values_of_0_7(tmp_path_factory, tmp_path):
+    (tmp_path / "tests").symlink_to(ROOT / "tests")
+    pads = {place: pad for place, (pad, _) in LARGEST.items()}
+    script = f"""if True:
+        from tests.compatibility.limit_places import passes
+        print([place for place, pad in {pads}.items() if not passes(place, pad) or passes(place, pad + 1)])
+    """
+
+    printed = subprocess.check_output([python_with("0.7.0", tmp_path_factory), "-c", script], cwd=tmp_path, text=True)
+
+    assert printed.splitlines()[-1] == "[]"
