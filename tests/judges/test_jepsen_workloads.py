@@ -139,7 +139,10 @@ def test_the_judge_of_a_user_gets_the_values_of_jepsen(judge, tmp_path):
         "def check(operations) -> Verdict:\n    return Verdict('ok', str(operations[0].call))\n"
     )
 
-    assert judge(edn("transfer [1 2]"), "--level", "./own_bank.py:check") == (0, "ok: transfer [1, 2] -> [1, 2]\n")
+    assert judge(edn("transfer [1 2]"), "--level", "./own_bank.py:check") == (
+        0,
+        "ok: transfer [1, 2] -> [1, 2]\noperations: 1 answered, 0 failed, 0 unknown\n",
+    )
 
 
 def test_damaged_edn_gives_plain_values_or_an_error_for_users():

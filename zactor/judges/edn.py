@@ -6,6 +6,7 @@ exceptions. So its lexer runs over the whole text, and its parser gets one opera
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
@@ -13,6 +14,12 @@ from typing import Any
 from zactor.errors import UserError
 from zactor.plugins.libraries import require_libraries
 from zactor.values.phrases import shortened
+
+_APOSTROPHE = "\N{MODIFIER LETTER APOSTROPHE}"
+"""Stands for the `'` in a name such as `:op'`, which Clojure allows. The lexer takes this sign for a letter."""
+
+_PARTS = re.compile(r"""\#?"[^"\\]*(?:\\.[^"\\]*)*"|;.*|\\.|[^\s,()\[\]{}";\\]+""")
+"""Matches a text, a comment, a character, or a word."""
 
 
 def edn_entries(text: str, name: str) -> Iterator[tuple[int, Any]]:
@@ -23,7 +30,7 @@ def edn_entries(text: str, name: str) -> Iterator[tuple[int, Any]]:
 
     parser = yacc.yacc(module=edn_parse, debug=False, write_tables=False)
     text = text.replace("\r\n", "\n").replace("\r", "\n")
-    lexer = edn_lex.lex(text)
+    lexer = edn_lex.lex(_PARTS.sub(_as_edn, text) if "'" in text or '#"' in text else text)
     line = 1
     counted = 0
     try:
@@ -36,6 +43,19 @@ def edn_entries(text: str, name: str) -> Iterator[tuple[int, Any]]:
         line = text.rstrip().count("\n", 0, lexer.lexpos) + 1
         because = shortened(str(problem).partition("\n")[0], 100)
         raise UserError(f"{name}:{line}: this is not EDN ({because}); repair or remove this operation") from None
+
+
+def _as_edn(found: re.Match[str]) -> str:
+    """Return a part of the text in a form that the lexer takes, and of the same length.
+
+    Clojure prints more than EDN: names with `'`, a regular expression as `#"..."`, and a variable as `#'name`.
+    """
+    part = found[0]
+    if part.startswith('#"'):
+        return " " + part[1:]
+    if part.startswith("#'"):
+        part = "  " + part[2:]
+    return part if part[0] in "\";\\'0123456789" else part.replace("'", _APOSTROPHE)
 
 
 def _values(lexer: Any) -> Iterator[list[Any]]:
@@ -66,7 +86,11 @@ def _plain(value: Any) -> Any:
     if value is None or isinstance(value, int | float | str):
         return value
     if isinstance(value, Mapping):
-        return {str(key).removeprefix(":"): _plain(each) for key, each in value.items()}
+        return {_name(key).removeprefix(":"): _plain(each) for key, each in value.items()}
     if isinstance(value, frozenset):
         return sorted(map(_plain, value), key=repr)
-    return list(map(_plain, value)) if isinstance(value, Sequence) else str(value)
+    return list(map(_plain, value)) if isinstance(value, Sequence) else _name(value)
+
+
+def _name(value: Any) -> str:
+    return value if isinstance(value, str) else str(value).replace(_APOSTROPHE, "'")

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Hashable, Iterator
+from collections.abc import Container, Hashable, Iterator
 from typing import Any
 
 from msgspec.structs import replace
@@ -42,12 +42,19 @@ def read_jepsen(text: str, name: str) -> HistoryFile:
     operations: list[Operation] = []
     running: dict[Hashable, int] = {}  # by process: the index of its open operation
     lines: list[int] = []
-    for line, entry in _of_clients(edn_entries(text, name) if _EDN.match(text) else _entries(text, name), name):
+    entries = list(_of_clients(edn_entries(text, name) if _EDN.match(text) else _entries(text, name), name))
+    other_keys = {str(key) for _, entry in entries if not isinstance(key := entry.get("key"), str | None)}
+    at_ns = 0
+    for line, entry in entries:
+        if isinstance(time := entry.get("time"), int):  # an event without a time follows the one before it
+            at_ns = max(0, time)
         try:
-            _add(entry, len(lines), operations, running)
+            _add(entry, len(lines), at_ns, operations, running, other_keys)
         except (UserError, RecursionError) as problem:
             raise UserError(f"{name}:{line}: {problem}") from None
         lines.append(line)
+    if len({each.id for each in operations}) < len(operations):  # the judges tell operations apart by their ids
+        operations = [replace(each, id=max(each.invoked, -1 - each.invoked)) for each in operations]
     return HistoryFile(LIST_APPEND, operations, len(lines), lines=lines)
 
 
@@ -101,10 +108,19 @@ def _skip(text: str, position: int) -> int:
     return gap.end()
 
 
-def _add(entry: dict[str, Any], position: int, operations: list[Operation], running: dict[Hashable, int]) -> None:
-    """Begin or end an operation by the event at a position. Raises `UserError`."""
+def _add(
+    entry: dict[str, Any],
+    position: int,
+    at_ns: int,
+    operations: list[Operation],
+    running: dict[Hashable, int],
+    other_keys: Container[str],
+) -> None:
+    """Begin or end an operation by the event at a position. Raises `UserError`.
+
+    `other_keys` has the texts of the keys that are no texts. A text among them gets quotes, since "1" is not the key 1.
+    """
     process = frozen(entry.get("process"))
-    at_ns = max(0, time) if isinstance(time := entry.get("time"), int) else 0
     steps = _steps(entry.get("value"))
     word = _word(entry["type"])
     if word == "invoke" and process in running:
@@ -114,6 +130,8 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
         )
     key = "" if entry.get("key") is None else str(entry["key"])
     if process not in running:
+        if isinstance(entry.get("key"), str) and key in other_keys:
+            key = json.dumps(key)
         number = index if isinstance(index := entry.get("index"), int) else position
         call = Call(_word(entry.get("f")) or FUNCTION, key, (steps,), known=False)
         running[process] = len(operations)
@@ -125,7 +143,7 @@ def _add(entry: dict[str, Any], position: int, operations: list[Operation], runn
         begun = operations[place]
         if begun.call.function != FUNCTION and _word(entry.get("f")) not in ("", begun.call.function):
             raise UserError(f"process {process} ends {entry['f']}, but has invoked {begun.call.function}")
-        if key and begun.call.key and key != begun.call.key:
+        if key and begun.call.key and begun.call.key not in (key, json.dumps(key)):
             raise UserError(f"process {process} ends an operation on the key {key}, but has invoked {begun.call.key}")
         if word == "ok":
             begun = replace(begun, call=replace(begun.call, result=steps, known=True), completed=position)

@@ -35,10 +35,11 @@ Judge = Callable[[Sequence[Operation], Model | None], Verdict]
 """A function that judges operations, by a model if it needs one. Raises `UserError` if model and history do not fit."""
 
 
-def judge_named(name: str, steps_max: int | None = None, base: Path | None = None) -> Judge:
+def judge_named(name: str, steps_max: int | None = None, base: Path | None = None, initial: object = None) -> Judge:
     """Return a built-in or registered judge, or load `./file.py:name` relative to `base`. Raises `UserError`.
 
-    `steps_max` limits the search of the judges that look for an order.
+    `steps_max` limits the search of the judges that look for an order. `initial` is the first value of each key for the
+    session guarantees, which have no model.
     """
     criterion = _criterion(name)
     if criterion is not None:
@@ -46,9 +47,9 @@ def judge_named(name: str, steps_max: int | None = None, base: Path | None = Non
     if name == "converges":
         return lambda operations, _model: judge_convergence(operations)
     if name == "session":
-        return lambda operations, _model: judge_sessions(operations, GUARANTEES)
+        return lambda operations, _model: judge_sessions(operations, GUARANTEES, initial)
     if name in GUARANTEES:
-        return lambda operations, _model: judge_sessions(operations, (name,))
+        return lambda operations, _model: judge_sessions(operations, (name,), initial)
     known = registry.judges()
     if name in known or registry.is_file(name):
         found = _users_judge(registry.load(known.get(name, name), base), name)

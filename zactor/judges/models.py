@@ -177,6 +177,8 @@ class KeyValue(Keyed):
         return None
 
     def shown(self, items: Sequence[SearchItem], ordered: bool) -> CallFacts:  # noqa: ARG002 - in any order
+        if self.initial is not None and any(item.call.function == "append" for item in items):
+            return NOTHING_SHOWN  # the deductions compose each value from nothing
         calls = [(item.id, item.call) for item in items]
         appends = {number: call.arguments[0] for number, call in calls if call.function == "append"}
         puts = {number: call.arguments[0] for number, call in calls if call.function == "put"}

@@ -35,10 +35,11 @@ _INITIAL = -1
 """The source of a read that found the initial value."""
 
 
-def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str]) -> Verdict:
+def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str], initial: object = None) -> Verdict:
     """Judge whether reads and writes keep the named session guarantees. Raises `UserError` for any other function.
 
-    The verdict is `unknown` if there is no violation, but a read has several possible sources.
+    The verdict is `unknown` if there is no violation, but a read has several possible sources. `initial` is the value
+    of each key before its first write.
     """
     judged = [operation for operation in operations if operation.outcome != "failed"]
     for operation in judged:
@@ -57,7 +58,7 @@ def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str])
     doubtful = 0
     for read in judged:
         if read.call.function in _READS and read.completed is not None:
-            found = _sources(read, judged)
+            found = _sources(read, judged, initial)
             if not found:
                 return Verdict("violation", "this operation read a value that no client had tried to write", (read,))
             if len(found) == 1:
@@ -74,10 +75,10 @@ def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str])
     return Verdict("ok", f"{len(operations)} operations keep {_listed(guarantees)}")
 
 
-def _sources(read: Operation, operations: Sequence[Operation]) -> list[int]:
-    """Return the ids of the writes whose value a read may have returned, with `_INITIAL` if the read found nothing."""
+def _sources(read: Operation, operations: Sequence[Operation], initial: object) -> list[int]:
+    """Return the ids of the writes whose value a read may have returned, with `_INITIAL` for the initial value."""
     assert read.completed is not None, read
-    found = [_INITIAL] if read.call.result is None else []
+    found = [_INITIAL] if read.call.answered(initial) else []
     for write in operations:
         writes_the_key = write.call.function in _WRITES and write.call.key == read.call.key
         if writes_the_key and write.invoked < read.completed and read.call.answered(_written(write)):
