@@ -26,6 +26,7 @@ from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, Not
 from zactor.kernel.actors.left_threads import ThreadsLeft as ThreadsLeft
 from zactor.kernel.connections.rights import FOR_OPERATORS
 from zactor.kernel.delivery.deferring import ReadersBehind as ReadersBehind
+from zactor.kernel.formats.wire import REPEATED
 from zactor.kernel.queries.capacity import Capacity, EndIfStuck, GetCapacity
 from zactor.message import BUILT_IN, UNDECODABLE, Message, Opaque, Ref, decoder
 from zactor.supervision import is_given_up
@@ -36,7 +37,7 @@ from zactor.values.unordered import ANY, UnorderedPath, sorted_within
 from .core import Balancer, Places
 from .dialects import Frames
 from .drains import Drains
-from .messages import lost
+from .messages import WorkerLost, lost
 from .policies.consistent_hashing import hash_of
 from .services import BrokerServices
 from .workers import PoolWorker, Request
@@ -285,6 +286,7 @@ class LinkedWorkers:
         queue = self.queues.get(messages)
         if queue is None:
             queue = self.queues[messages] = self._services.new_queue(expiry_ns=0)
+            queue.share_workers(self.rest)
             for linked in self.all.values():
                 if linked.capacity is not None:
                     self._enter(linked, messages, queue)
@@ -371,6 +373,8 @@ class LinkedWorkers:
         if request.asker.__class__ is Later:
             later = request.asker
             message = request.message
+            if request.deaths and later.mail.ask is not None:  # the worker's process gets spare restarts for the retry
+                later.mail.ask.flags |= REPEATED
         else:  # an external client
             later = None
             message = opaque(request.asker.service, request.message, is_idempotent=request.is_idempotent)
@@ -424,6 +428,7 @@ class LinkedWorkers:
     def _failed(self, request: Request, worker: PoolWorker, error: Failure) -> None:
         """Report a failed attempt, and whether the worker may have begun the request."""
         is_begun = not isinstance(error, Overloaded)
+        is_relayed = isinstance(error, WorkerLost)
         if isinstance(error, ConnectionLost | ActorStopped):
             is_begun = not (isinstance(error, ConnectionLost) and not error.sent)
             blocking = worker.host.blocking
@@ -434,7 +439,7 @@ class LinkedWorkers:
         if request.is_stream and request.asker.has_parts:  # another worker would repeat the items
             request.is_idempotent = False
             is_begun = True
-        request.service.failed(request, worker, self._actor.now_ns(), error, is_begun=is_begun)
+        request.service.failed(request, worker, self._actor.now_ns(), error, is_begun=is_begun, is_relayed=is_relayed)
 
 
 def opaque(name: str, frames: Frames, *, is_idempotent: bool = False) -> Opaque:

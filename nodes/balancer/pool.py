@@ -120,6 +120,11 @@ class WorkerPool:
         assert set(self.resting) == {each for each in present if each.is_resting}, "`resting` lists the resting workers"
         assert all(self._waking_turn <= each.rests_until_turn for each in self.resting), "no rest ends unnoticed"
 
+    @property
+    def sent_count(self) -> int:
+        """The number of requests that were sent to workers, retries included."""
+        return self._turn
+
     # --- workers come and go
     def join(self, name: str, weight: float, wants: int, host: Any, places: Places | None) -> PoolWorker:
         """Add a new or returning worker, and return its record. `Balancer.join` explains the arguments."""
@@ -136,6 +141,8 @@ class WorkerPool:
             worker.left = 0
             worker.is_stalled = False
             worker.is_stuck = False
+            worker.is_reserved = False
+            worker.lost_count = 0
         worker.says_credit = bool(wants)
         worker.is_parallel = places is not None
         worker.batch = 0 if places is None else places.batch
@@ -202,6 +209,13 @@ class WorkerPool:
         worker = self.workers.all[name]
         worker.is_draining = is_draining
         self._on_health_changed(worker)
+
+    def reserve(self, name: str, *, is_reserved: bool) -> None:
+        """Hide the free places of a worker, or show them again. The worker may have left."""
+        worker = self.workers.all.get(name)
+        if worker is not None:
+            worker.is_reserved = is_reserved
+            self.workers.look(worker)
 
     def set_left(self, name: str, count: int, *, is_stuck: bool) -> None:
         """Note that threads of ended requests keep `count` places of a worker, or with `is_stuck` all places."""
@@ -474,6 +488,7 @@ class WorkerPool:
             self._set_failing(worker, is_failing=False)
             self._decisions.note("worker_well", worker.name, "it has answered")
         worker.failures_in_a_row = 0
+        worker.lost_count = 0
         worker.strikes.clear()
         worker.rests_until_ns = 0
         self._wake(worker)

@@ -82,7 +82,8 @@ class Request(msgspec.Struct, eq=False):
       available worker. The request has then waited until a worker was idle.
     - `tried` names the workers that have failed to handle the request, and `error` is the error to report.
     - `holders` is the number of workers that have the request now. `worker` is the last worker that it was sent to.
-    - `asker`, `message`, `service`, `picked` and `is_demoted` are for the balancer's own use.
+    - `deaths` is the number of workers that have died while they had this idempotent request.
+    - `asker`, `message`, `service`, `picked`, `is_demoted` and `lost_at` are for the balancer's own use.
     """
 
     number: int
@@ -108,6 +109,8 @@ class Request(msgspec.Struct, eq=False):
     is_late: bool = False
     picked: PoolWorker | None = None
     is_demoted: bool = False
+    deaths: int = 0
+    lost_at: tuple[str, ...] = ()  # the names in `tried` that may get the request again, since they were only lost
 
 
 class PoolWorker:
@@ -162,12 +165,14 @@ class PoolWorker:
         "is_failing",
         "is_giving_back",
         "is_parallel",
+        "is_reserved",
         "is_resting",
         "is_stalled",
         "is_stuck",
         "latencies",
         "left",
         "load",
+        "lost_count",
         "name",
         "others",
         "place",
@@ -202,6 +207,7 @@ class PoolWorker:
         self.batch = 0
         self.waits_for_batch = False
         self.left = 0
+        self.is_reserved = False  # the worker is kept for a single request: see `isolation.py`
         self.is_giving_back = False  # the worker was asked for stolen requests, and has not responded
         self.given_back_ns = 0  # when the worker last returned or dropped a request
         # Speed
@@ -223,6 +229,7 @@ class PoolWorker:
         self.errors = 0
         self.errors_in_a_row = 0
         self.refusals = 0
+        self.lost_count = 0  # the idempotent requests that were lost with the worker, since it has joined or answered
         self.failed_ns = 0  # the time of the last failure
         self.failure_share = 0.0  # the moving average of the share of requests that fail
         self.failures_in_a_row = 0
@@ -273,7 +280,11 @@ class PoolWorker:
 
         The exception is a new or just recovered worker that handles one request at a time. Its capacity begins at 1,
         and grows by 1 with each answer until it reaches `credit` (slow start).
+
+        A worker that is kept for a request which may kill it has no capacity for other requests.
         """
+        if self.is_reserved:
+            return 0
         if self.is_parallel:
             return self.credit - self.left - len(self.held)
         started = 1 + self.answered - self.since

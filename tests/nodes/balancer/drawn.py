@@ -19,14 +19,17 @@ from statistics import fmean
 from typing import NamedTuple
 
 from nodes.balancer.core import RETRIES_MAX, RETRY_SHARE, TICK_NS, Balancer, BalancerReady, BalancerSettings, Places
+from nodes.balancer.isolation import DEATHS_MAX
 from nodes.balancer.policies import BY_NAME
 from nodes.balancer.workers import PoolWorker, Request
-from zactor.errors import ActorFailed, Overloaded
+from zactor.errors import ActorFailed, Overloaded, WorkerLost
 
 MS_NS = 1_000_000
 START_NS = 1_000 * MS_NS
 CALLS = 600
-KINDS = ("steady", "bursts", "mixed", "deadlines", "priorities", "refusals", "slow", "broken", "restarting", "storm")
+RESTART_NS = 200 * MS_NS
+TRAITS = ("steady", "bursts", "mixed", "deadlines", "priorities", "refusals", "slow", "broken", "restarting", "storm")
+KINDS = (*TRAITS, "killers")
 FAULTS = {"slow": ("slow",), "broken": ("error", "refusal", "silence"), "restarting": ("restart",)}
 
 
@@ -37,6 +40,7 @@ class Call(NamedTuple):
     priority: int = 0
     is_bad: bool = False  # each worker refuses it
     tries: int = 1
+    is_killer: bool = False  # each worker dies of it
 
 
 class Fault(NamedTuple):
@@ -55,12 +59,15 @@ class Drawn(NamedTuple):
     is_idempotent: bool = False
     is_blocking: bool = False  # a handler runs on after its deadline, and its worker gives nothing back meanwhile
     about: str = ""
+    are_jobs: bool = False  # the calls have no deadline, and are never shed
 
 
 def draw(kind: str, seed: int, calls_count: int = CALLS) -> Drawn:
     """Draw a workload that has the trait `kind`, and each other trait now and then."""
+    if kind == "killers":
+        return _with_killers(draw(Random(seed).choice(TRAITS), seed, calls_count), Random(f"{kind} {seed}"))
     rng = Random(f"{kind} {seed}")
-    traits = [each for each in KINDS if each == kind or (kind != "steady" and rng.random() < 0.12)]
+    traits = [each for each in TRAITS if each == kind or (kind != "steady" and rng.random() < 0.12)]
     workers, places = rng.choice((2, 2, 3, 4, 8)), rng.choice((1, 1, 1, 3))
     mean_ns = rng.choice((10, 30, 100, 400)) * MS_NS
     load = rng.choice((0.3, 0.6, 0.8, 0.95, 1.3, 2))
@@ -103,6 +110,15 @@ def draw(kind: str, seed: int, calls_count: int = CALLS) -> Drawn:
     return Drawn(calls, workers, faults, places, settings, rng.random() < 0.5, is_blocking, about)
 
 
+def _with_killers(drawn: Drawn, rng: Random) -> Drawn:
+    """Make all calls idempotent, and a few of them kill their worker. Some workloads have jobs, which can wait."""
+    share = rng.choice((0.003, 0.01, 0.03))
+    are_jobs = rng.random() < 0.5 and not drawn.faults
+    calls = [each._replace(is_killer=rng.random() < share) for each in drawn.calls]
+    about = f"{drawn.about}, killers={share}, {are_jobs=}"
+    return drawn._replace(calls=calls, is_idempotent=True, are_jobs=are_jobs, about=about)
+
+
 class PlainQueue:
     """By priority and then by age, to the free worker that has waited longest. It has the interface of `Balancer`."""
 
@@ -132,7 +148,8 @@ class PlainQueue:
         if now_ns - self.empty_ns > self.settings.interval_ns:
             since_ns = now_ns - self.settings.target_ns
             for request in [each for each in self.waiting if each.arrived_ns < since_ns and not each.tried]:
-                self._end(request)
+                if not request.is_patient:
+                    self._end(request)
         sent = []
         while self.waiting and (pair := next(self._pairs(), None)):
             request, request.worker = pair
@@ -171,8 +188,14 @@ class PlainQueue:
     refused = answered
 
     def failed(self, request, worker, now_ns, error, is_begun):
-        request.tried += (worker.name,)
-        if request.is_idempotent and self.budget >= 1 and self.workers.keys() - request.tried:
+        if isinstance(error, WorkerLost):  # as many attempts as the balancer gives, but among other requests
+            request.tried += ("a dead worker",)
+            request.deaths += 1
+            has_attempt = request.deaths < DEATHS_MAX
+        else:
+            request.tried += (worker.name,)
+            has_attempt = self.workers.keys() - request.tried
+        if request.is_idempotent and self.budget >= 1 and has_attempt:
             self.budget -= 1
         else:
             self._end(request)
@@ -202,6 +225,8 @@ class Run:
         self.servers = [Server(f"w{number}") for number in range(drawn.workers)]
         self.answered = []  # the calls that were answered in time
         self.got, self.noted = Counter(), Counter()
+        self.deaths = 0
+        self.failed = []  # the calls that ended without an answer after a worker had failed at them
         self.idle_ns = 0  # the longest time for which a worker got nothing, while requests were lost
         self._weights = weights or {}
         self._open, self._events, self._numbers = set(), [], count(1)
@@ -237,17 +262,23 @@ class Run:
         request = Request(number, self.now_ns, self.now_ns + call.timeout_ns, 1, call.priority, message=call)
         request.key = number * 0x9E3779B97F4A7C15 % 2**64
         request.is_idempotent = self.drawn.is_idempotent
+        if self.drawn.are_jobs:
+            request.deadline_ns = 0
+            request.is_job = request.is_patient = True
         self._open.add(request)
         try:
             self.core.admit(request, self.now_ns)
         except Overloaded:
             self._end(request, is_lost=True)
-        else:
+            return
+        if request.deadline_ns:
             self._at(request.deadline_ns, self._expire, request)
 
     def _end(self, request, *, is_answered=False, is_lost=False):
         self._open.remove(request)  # raises if the request ends twice
         call = request.message
+        if request.tried and not is_answered:
+            self.failed.append(call)
         if is_answered:
             self.answered.append(call)
         elif call.tries > 1:
@@ -312,6 +343,9 @@ class Run:
     def _done(self, server, request, way):
         if request not in server.running:
             return
+        if request.message.is_killer:
+            self._die(server)
+            return
         server.running.remove(request)
         worker = server.asks.pop(request, None)
         if worker is not None and way in ("error", "restart"):
@@ -328,6 +362,21 @@ class Run:
         while server.wanted:
             self._give_back(server, server.wanted.pop(), goes_on=False)
         self._begin(server)
+
+    def _die(self, server):
+        """End a worker's process with all that it holds. Nobody knows which of these requests it has begun."""
+        asks = server.asks
+        server.asks, server.mailbox, server.running, server.wanted = {}, [], [], []
+        self.deaths += 1
+        if server.is_up:
+            server.is_up = False
+            self.core.gone(server.name)
+            self._at(self.now_ns + RESTART_NS, self._join, server)
+        for request, worker in asks.items():
+            if request.has_ended:
+                self.core.given_back(request, worker, self.now_ns)
+            else:
+                self.core.failed(request, worker, self.now_ns, WorkerLost("killed"), is_begun=True)
 
 
 def counts_of(workload, policy):

@@ -143,13 +143,11 @@ MUTANTS = (
     Mutant(
         "a worker that has failed at a request gets it again",
         CORE,
-        "untried = [worker for worker in self.workers if worker.name not in request.tried]",
-        "untried = list(self.workers)",
+        "available = [worker for worker in self.workers if _may_retry_at(worker, request, now_ns)]",
+        "available = list(self.workers)",
         may_survive=True,
     ),
-    Mutant(
-        "a failure at a request is not noted", CORE, "        request.tried += (worker.name,)\n", "", may_survive=True
-    ),
+    Mutant("a failure at a request is not noted", CORE, "request.tried += (worker.name,)", "pass", may_survive=True),
     Mutant(
         "an error is no end",
         CORE,
@@ -260,8 +258,8 @@ MUTANTS = (
     Mutant(
         "pool: a retry needs no free place",
         CORE,
-        "untried = [worker for worker in self.workers if",
-        "untried = [worker for worker in self.workers.well(self._rng) if",
+        "available = [worker for worker in self.workers if",
+        "available = [worker for worker in self.workers.well(self._rng) if",
     ),
     Mutant(
         "pool: a failed batch is sent again",

@@ -8,7 +8,7 @@ import pytest
 
 from nodes.balancer.core import BalancerSettings
 from nodes.balancer.policies import BY_NAME
-from tests.nodes.balancer.drawn import KINDS, MS_NS, START_NS, Call, Drawn, Fault, Run, compare
+from tests.nodes.balancer.drawn import KINDS, MS_NS, START_NS, Call, Drawn, Fault, Run, compare, draw
 from tests.nodes.balancer.test_core import World
 
 pytestmark = pytest.mark.costly
@@ -29,7 +29,16 @@ def test_it_answers_as_much_as_a_plain_queue(kind, seeds):
     total, ratios, _ = compare(kind, seeds)
 
     assert total >= 0.98
-    assert min(ratios.values()) >= 0.9
+    assert min(ratios.values()) >= (0.8 if kind == "killers" else 0.9)  # a reserved worker leaves places empty
+
+
+@EACH_POLICY
+def test_of_drawn_jobs_only_those_fail_that_kill_their_workers(policy):
+    workloads = [each for seed in range(12) if (each := draw("killers", seed, 300)).are_jobs]
+    runs = [Run(each, policy) for each in workloads]
+
+    assert all(call.is_killer for run in runs for call in run.failed)
+    assert 0 < sum(run.deaths for run in runs) <= 3 * sum(len(run.failed) for run in runs)
 
 
 @pytest.mark.parametrize("way", ["slow", "error", "refusal", "silence", "restart"])
