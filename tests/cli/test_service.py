@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import secrets
 import shlex
@@ -16,6 +15,7 @@ import pytest
 
 from tests.cli.transcript import TIMEOUT_S, Place
 from tests.kubernetes.cluster import remove_cgroup
+from tests.support.rights import IS_NETWORK_ADMIN
 
 TOPOLOGY = "name: kept\nnodes:\n  greeter: {kind: hello.greeter, resources: {cpu: 2, memory: 1GiB}}\n"
 HOSTS = "hosts: {a: {address: 127.0.0.1}}\n"
@@ -93,7 +93,10 @@ systemctl --user show --value -p Result zactor-kept
 
 
 @pytest.mark.extra
-@pytest.mark.skipif(os.geteuid() != 0 or not SYSTEMD.exists(), reason="it takes root, and: apt-get install systemd")
+@pytest.mark.skipif(
+    not IS_NETWORK_ADMIN or not SYSTEMD.exists(),
+    reason="it takes root with CAP_NET_ADMIN, and: apt-get install systemd",
+)
 @pytest.mark.parametrize("more", ["", HOSTS])
 def test_a_real_systemd_starts_changes_restarts_and_stops_it(alone: Place, more: str) -> None:
     file = "50% $odd 'name'.yaml"
@@ -115,7 +118,10 @@ class Vault(Actor):
 
 
 @pytest.mark.extra
-@pytest.mark.skipif(os.geteuid() != 0 or not SYSTEMD.exists(), reason="it takes root, and: apt-get install systemd")
+@pytest.mark.skipif(
+    not IS_NETWORK_ADMIN or not SYSTEMD.exists(),
+    reason="it takes root with CAP_NET_ADMIN, and: apt-get install systemd",
+)
 def test_a_real_systemd_passes_on_secrets_with_any_character(alone: Place) -> None:
     odd = "sesame p@ss$word ${x} 100%s \"a\" 'b' `c` \\n \\\n#;\té "
     (alone.folder / "vault.py").write_text(SHOWN)

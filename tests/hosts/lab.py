@@ -2,7 +2,7 @@
 
 A host is a set of namespaces (unshare(1)) that lives as long as its first process; all hosts hang on a bridge in a
 network namespace that nothing else is in. So nothing here reaches the machine's own network, and all of it is gone when
-the lab ends, however that is. It takes root, and the programs in `NEEDED`.
+the lab ends, however that is. It takes root with CAP_NET_ADMIN, and the programs in `NEEDED`.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
+
+from tests.support.rights import IS_NETWORK_ADMIN
 
 NEEDED = ("unshare", "nsenter", "ip", "tc", "nft", "sshd", "ssh-keygen", "ssh")
 
@@ -48,8 +50,8 @@ exec "$SSHD" -D -e -f /dev/null -o ListenAddress=0.0.0.0 -o HostKey="$LAB/hostke
 
 def missing() -> str:
     """Why there can be no lab here; empty if there can."""
-    if os.geteuid() != 0:
-        return "hosts of their own take root"
+    if not IS_NETWORK_ADMIN:
+        return "hosts of their own take root with CAP_NET_ADMIN"
     absent = [name for name in NEEDED if shutil.which(name) is None]
     return f"apt-get install iproute2 nftables openssh-server: no {', '.join(absent)}" if absent else ""
 

@@ -12,13 +12,14 @@ import pytest
 
 from tests.live.running import private_runtime
 from tests.nodes.gateway.serving import make_certificate
+from tests.support.rights import IS_NETWORK_ADMIN
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.extra,
     pytest.mark.skipif(
-        os.geteuid() != 0 or not (shutil.which("tc") and shutil.which("openssl")),
-        reason="needs root, and: apt-get install iproute2 openssl",
+        not IS_NETWORK_ADMIN or not (shutil.which("tc") and shutil.which("openssl")),
+        reason="needs root with CAP_NET_ADMIN, and: apt-get install iproute2 openssl",
     ),
 ]
 

@@ -20,6 +20,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.support.rights import IS_NETWORK_ADMIN
+
 NEEDED = {
     "apt-get install buildah containerd debootstrap iproute2 nftables": "buildah containerd debootstrap ip nft",
     "micromamba create -p DIR -c conda-forge kubernetes=1.34 etcd coredns cni-plugins, and put DIR/bin into PATH": (
@@ -53,8 +55,8 @@ cni = {{bin_dir = "{plugins}", conf_dir = "{folder}/cni"}}
 
 def missing() -> str:
     """Return why there can be no cluster here, or ""."""
-    if os.geteuid() != 0 or not (CGROUPS / "memory").is_dir():
-        return "a cluster takes root and cgroup v1"
+    if not IS_NETWORK_ADMIN or not (CGROUPS / "memory").is_dir():
+        return "a cluster takes root with CAP_NET_ADMIN and cgroup v1"
     for path in (__file__, *map(shutil.which, " ".join(NEEDED.values()).split())):
         if path and Path(path).resolve().parts[1] in ("run", "var"):
             return f"move {path} out of /run and /var, because the cluster has its own folders there"

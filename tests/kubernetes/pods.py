@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.rights import IS_NETWORK_ADMIN
 from zactor.live.net.curve import new_secret
 
 needs_root = pytest.mark.skipif(
-    os.geteuid() != 0 or not all(map(shutil.which, ("ip", "curl"))),
-    reason="needs root, and: apt-get install curl iproute2",
+    not IS_NETWORK_ADMIN or not all(map(shutil.which, ("ip", "curl"))),
+    reason="needs root with CAP_NET_ADMIN, and: apt-get install curl iproute2",
 )
 
 FUNCTIONS = """

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.rights import IS_NETWORK_ADMIN
 from zactor.errors import UserError
 from zactor.launchers.remote import connection, ssh
 from zactor.launchers.remote.protocol import PROTOCOL, AgentHello
@@ -217,7 +218,10 @@ print(*filter(is_here, sys.argv[1:]))' "$@"
 
 
 @pytest.mark.extra
-@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("ip"), reason="needs root and ip: apt-get install iproute2")
+@pytest.mark.skipif(
+    not IS_NETWORK_ADMIN or not shutil.which("ip"),
+    reason="needs root with CAP_NET_ADMIN and ip: apt-get install iproute2",
+)
 def test_an_address_that_can_be_bound_need_not_be_here() -> None:
     addresses = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.9.0.1", "fd00::1", "fd00::2", "127.0.0.7"]
 

@@ -23,6 +23,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.live.running import PATIENCE_S, Launched, eventually, kind, resident_bytes, word
+from tests.support.rights import WITHOUT_NET_ADMIN
 from zactor.kernel.connections.lane import FrameBuilder, frame
 from zactor.kernel.formats.wire import FRAME_SIZE_MAX, PROTOCOL_VERSION, PROTOCOLS, SOCKET_SIZE_MAX, decode_frame
 from zactor.live.net import addresses
@@ -85,7 +86,8 @@ asyncio.run(main())
 @pytest.fixture(scope="module", params=["ipc", "tcp"])
 def target(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Launched]:
     folder: Path = tmp_path_factory.mktemp("target")
-    with Launched(folder, TOPOLOGY.replace("transport: tcp", f"transport: {request.param}")) as launched:
+    topology = TOPOLOGY.replace("transport: tcp", f"transport: {request.param}")
+    with Launched(folder, topology, inside=WITHOUT_NET_ADMIN) as launched:
         yield launched.ready()
 
 

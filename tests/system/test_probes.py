@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import os
 import platform
+import select
 import shutil
+import socket
 import subprocess
 import sys
 
 import pytest
+
+from tests.support.rights import WITHOUT_NET_ADMIN
+from zactor.system import sockets
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]
 
@@ -51,6 +56,16 @@ asyncio.run(stamp_of_a_sent_datagram())
 print(probes.has_tcp_counters(), has_filter, sockets.knows_peers(), probes.names_unix_peers())
 """
 
+OFFLINE = """
+import socket
+from zactor.system.sockets import leave_the_network
+
+taken = socket.create_server(("127.0.0.1", 0))
+leave_the_network()
+with socket.create_server(taken.getsockname()):
+    socket.create_connection(taken.getsockname()).close()
+"""
+
 
 def probed(*sandbox):
     done = subprocess.run([*sandbox, sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=False)
@@ -59,8 +74,31 @@ def probed(*sandbox):
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs Linux with glibc")
-def test_linux_has_everything():
-    assert probed() == ["True"] * 4
+def test_linux_has_everything_without_the_right_to_configure_networks():
+    assert probed(*WITHOUT_NET_ADMIN) == ["True"] * 4
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(("bound", "dialled"), [("::1", "::1"), ("::ffff:127.0.0.1", "127.0.0.1")])
+def test_the_input_of_a_socket_of_ipv6_is_dropped_too(bound, dialled):
+    try:
+        listener = socket.create_server((bound, 0), family=socket.AF_INET6, dualstack_ipv6=True)
+    except (OSError, ValueError):
+        pytest.skip("needs IPv6 on loopback")
+    with listener, socket.create_connection((dialled, listener.getsockname()[1])) as client:
+        server, _ = listener.accept()
+        with server:
+            assert sockets.drop_input(server)
+            client.send(b"late")
+            assert not select.select([server], [], [], 0.2)[0]
+
+
+@pytest.mark.linux
+def test_a_process_gets_a_loopback_of_its_own_without_the_right_to_configure_networks():
+    if subprocess.run(["unshare", "--map-root-user", "--net", "true"], capture_output=True).returncode:
+        pytest.skip("there are no namespaces here")
+
+    subprocess.run([*WITHOUT_NET_ADMIN, sys.executable, "-c", OFFLINE], check=True)
 
 
 @pytest.mark.extra

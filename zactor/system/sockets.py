@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import array
 import contextlib
 import errno
 import os
@@ -33,10 +32,10 @@ _connection_info = struct.Struct("64xQQ8xQ")  # there: tcpi_txbytes, tcpi_txretr
 _tcp_info = struct.Struct("120xQQ")  # linux/tcp.h: tcpi_bytes_acked, tcpi_bytes_received
 _credentials = struct.Struct("iII")  # struct ucred of unix(7): process, user, group
 
-_SO_ATTACH_FILTER = 26
-_DROP = array.array("B", struct.pack("HBBI", 6, 0, 0, 0))  # linux/filter.h: the program `ret #0`
-_DROP_ALL = struct.pack("HP", 1, _DROP.buffer_info()[0])
-_OPTION_BYTES = 8  # room for a number, or for that program
+_IP_MINTTL = 21  # linux/in.h
+_IPV6_MINHOPCOUNT = 73  # linux/in6.h
+_TTL_MAX = 255
+_OPTION_BYTES = 8  # room for a number
 
 _descriptor = struct.Struct("i")
 _DESCRIPTORS_BYTES = 64  # room for a header and a few descriptors; one read brings those of one `sendmsg`
@@ -46,7 +45,7 @@ _open_folders: dict[str, int] = {}
 
 
 @cache
-def has_option(kind: int, level: int, name: int, value: int | bytes) -> bool:
+def has_option(kind: int, level: int, name: int, value: int) -> bool:
     """Return whether a new socket keeps an option. gVisor accepts options that it lacks, so this reads it back."""
     try:
         with socket.socket(socket.AF_INET, kind) as tried:
@@ -254,10 +253,16 @@ def keep_alive(connection: socket.socket, idle_s: int, interval_s: int, count: i
 
 
 def drop_input(connection: socket.socket) -> bool:
-    """Have the system drop all packets that come for a connection. Return False if the system has no filters."""
-    if IS_LINUX and has_option(socket.SOCK_STREAM, socket.SOL_SOCKET, _SO_ATTACH_FILTER, _DROP_ALL):
+    """Have the system drop the packets that come for a connection. Return False if the system cannot do that.
+
+    A socket filter would need CAP_NET_ADMIN. So this demands the highest TTL (RFC 5082), which needs no right. Packets
+    begin with a TTL of 64 or 128, unless their sender chooses another, and each router lowers it.
+    """
+    if IS_LINUX and has_option(socket.SOCK_STREAM, socket.IPPROTO_IP, _IP_MINTTL, _TTL_MAX):
         with contextlib.suppress(OSError):
-            connection.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, _DROP_ALL)
+            connection.setsockopt(socket.IPPROTO_IP, _IP_MINTTL, _TTL_MAX)  # a socket of IPv6 may have such a peer, too
+            if connection.family == socket.AF_INET6:
+                connection.setsockopt(socket.IPPROTO_IPV6, _IPV6_MINHOPCOUNT, _TTL_MAX)
             return True
     return False
 
@@ -265,22 +270,27 @@ def drop_input(connection: socket.socket) -> bool:
 # --- networks
 def leave_the_network() -> None:
     """Move this process into a new network namespace with only a loopback device. Raises OSError, always off Linux."""
-    import fcntl
-
     if not IS_LINUX:
         raise OSError(errno.ENOSYS, "this system does not support network namespaces")
     new_user = 0x10000000  # sched.h
     new_network = 0x40000000
-    set_flags = 0x8914  # sockios.h
-    is_up = 1  # if.h
     user = os.geteuid()
     group = os.getegid()
     try:
         libc.call("unshare", new_network)
-    except OSError:
+        _raise_loopback()
+    except OSError:  # in a user namespace of its own, a process has the rights for both
         libc.call("unshare", new_user | new_network)
         for name, text in (("uid_map", f"{user} {user} 1"), ("setgroups", "deny"), ("gid_map", f"{group} {group} 1")):
             Path(f"/proc/self/{name}").write_text(text)
+        _raise_loopback()
+
+
+def _raise_loopback() -> None:
+    import fcntl
+
+    set_flags = 0x8914  # sockios.h
+    is_up = 1  # if.h
     with socket.socket() as device:
         fcntl.ioctl(device, set_flags, struct.pack("16sH22x", b"lo", is_up))
 

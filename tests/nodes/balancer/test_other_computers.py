@@ -11,11 +11,15 @@ from pathlib import Path
 import pytest
 
 from tests.live.running import private_runtime
+from tests.support.rights import IS_NETWORK_ADMIN
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.extra,
-    pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("ip"), reason="needs root, and: apt-get install iproute2"),
+    pytest.mark.skipif(
+        not IS_NETWORK_ADMIN or not shutil.which("ip"),
+        reason="needs root with CAP_NET_ADMIN, and: apt-get install iproute2",
+    ),
 ]
 
 TOPOLOGY = """\

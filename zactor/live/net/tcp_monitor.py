@@ -105,7 +105,7 @@ def _end_input(connection: socket.socket) -> None:
     if not drop_input(connection):
         _end(connection)
         return
-    # Close with a reset: the filter would drop the ACK of a FIN.
+    # Close with a reset: the system would drop the ACK of a FIN.
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     connection.shutdown(socket.SHUT_RD)
 

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.rights import IS_NETWORK_ADMIN
+
 pytestmark = [pytest.mark.live, pytest.mark.linux, pytest.mark.extra]
 
 ROOT = Path(__file__).parents[4]
@@ -574,6 +576,8 @@ def run_story(folder: Path, story: str, *, replicas: int, capacity: str) -> None
     """Run a story by bash. When it ends, its namespaces end, with all processes and mounts."""
     if not all(map(shutil.which, ("fusermount3", "git", "rsync", "make"))):
         pytest.skip("needs FUSE: apt-get install fuse3 git make rsync")
+    if not IS_NETWORK_ADMIN:
+        pytest.skip("needs root with CAP_NET_ADMIN")
     if not os.access("/dev/fuse", os.W_OK) or subprocess.run([*APART, "true"], capture_output=True).returncode:
         pytest.skip("needs /dev/fuse, and the right to make namespaces: run it as root")
     (folder / "disk.yaml").write_text(TOPOLOGY.replace("REPLICAS", str(replicas)).replace("CAPACITY", capacity))

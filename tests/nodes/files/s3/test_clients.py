@@ -12,11 +12,16 @@ import pytest
 
 from tests.docs.pages import ROOT, examples
 from tests.docs.test_sessions import steps
+from tests.support.rights import IS_NETWORK_ADMIN
 
 PACKAGES = ("s3fs>=2026.1", "aiobotocore", "boto3", "pandas", "pyarrow", "pyiceberg[sql-sqlite]")
 NPM_PACKAGES = ("@aws-sdk/client-s3", "@aws-sdk/lib-storage", "@aws-sdk/s3-request-presigner")
 
-pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.skipif(os.geteuid() != 0, reason="it takes root")]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.extra,
+    pytest.mark.skipif(not IS_NETWORK_ADMIN, reason="it takes root with CAP_NET_ADMIN"),
+]
 
 
 DEBIAN_PACKAGES = {"aws": "awscli", "javac": "default-jdk", "node": "nodejs"}
