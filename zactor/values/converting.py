@@ -32,6 +32,7 @@ from zactor.units import ByteSize, Duration, Nanoseconds, Unit, parse_duration
 from zactor.values import arrays, classes, models, rules
 from zactor.values.fields import has_named_fields, is_collection, limits_of, tag_of, union_arms
 from zactor.values.given_fields import declared_keys, ignored_keys
+from zactor.values.lax_input import has_keys_of, is_converted
 from zactor.values.reading import concrete, value_of
 from zactor.values.secret import BLANK, holds_secret
 from zactor.values.shapes import (
@@ -212,11 +213,29 @@ class Converter:
         for name in sorted(declared_keys(union) & given) if given else ():
             cause = f"{name} is ignored, since the input does not fit the type of the union that has this field"
             warnings.append(RereadValue(path, f'{cause}; to refuse such input, give the models extra="forbid"'))
+        if (closer := self._closer_model(union, best, plain)) is not None:
+            name = closer.__name__
+            cause = f"the input is converted for {type(best.value).__name__}, although {name} takes it as it is"
+            warnings.append(RereadValue(path, f"{cause}; to get a {name}, put that model first in the union"))
         if self.tolerated is not None:
             self.tolerated.extend([*best.tolerated, *warnings])
         elif self.reread is not None:
             self.reread.extend(warnings)
         return best.value
+
+    def _closer_model(self, union: Any, chosen: _FittingArm, plain: Any) -> type | None:
+        """Return a later model of a union that takes an input without the conversion that the chosen model has made."""
+        arms = [arm for arm in describe_type(union).arms if arm.sort == "model"]
+        place = next((place for place, arm in enumerate(arms[:-1]) if arm.own is chosen.value.__class__), None)
+        if place is None or not is_converted(arms[place], plain):
+            return None
+        for arm in arms[place + 1 :]:
+            if not is_converted(arm, plain) and has_keys_of(arm, plain):
+                with contextlib.suppress(WrongValueError):
+                    if not models.has_validators(arm.own):  # the user's validators do not run for a warning
+                        self.value(arm.annotation, plain)
+                    return typing.cast("type", arm.own)
+        return None
 
     def _object(self, annotation: Any, plain: Any, path: FieldPath) -> Any:
         kind = resolved(annotation)

@@ -6,6 +6,7 @@ import json
 import pickle
 import sys
 import types
+import warnings
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
@@ -131,9 +132,88 @@ def test_a_field_that_only_a_refusing_model_has_is_not_ignored_without_a_word(wr
     with pytest.warns(UserWarning, match=f"Refunding.what: {[*wrong][-1]} is ignored"):
         assert posted(Refunding, {"what": wrong}).what == Refund(order=7)
 
-    warnings = []
-    assert Converter(tolerated=warnings).value(Refund | PartRefund, wrong | {"note": 1}) == Refund(order=7)
-    assert len(warnings) == 1
+    tolerated = []
+    assert Converter(tolerated=tolerated).value(Refund | PartRefund, wrong | {"note": 1}) == Refund(order=7)
+    assert len(tolerated) == 1
+
+
+class ById(BaseModel):
+    value: int
+
+
+class ByCode(BaseModel):
+    value: str
+
+
+class ByLetters(BaseModel):
+    value: str = Field(pattern="^[a-z]+$")
+
+
+class ByCodeAndShop(BaseModel):
+    value: str
+    shop: str
+
+
+class ByCheckedCode(BaseModel):
+    code: str = Field(alias="value")
+
+    @pydantic.field_validator("code")
+    @classmethod
+    def check(cls, code: str) -> str:
+        raise SystemExit("no validator runs for a warning")
+
+
+class ByFlag(BaseModel):
+    value: bool
+
+
+class ByIds(BaseModel):
+    value: list[ById]
+
+
+class ByCodes(BaseModel):
+    value: list[ByCode]
+
+
+class ByPrice(BaseModel):
+    value: float
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "value", "is_warned"),
+    [
+        (ById, ByCode, "007", True),
+        (ById, ByCheckedCode, "007", True),
+        (ByFlag, ById, 1, True),
+        (ById, ByFlag, True, True),
+        (ByIds, ByCodes, [{"value": "007"}], True),
+        (ById, ByCode, 7, False),
+        (ByCode, ById, "007", False),
+        (ById, ByLetters, "007", False),
+        (ById, ByCodeAndShop, "007", False),
+        (ById, ByPrice, "007", False),
+        (ByPrice, ById, 7, False),
+    ],
+)
+def test_a_union_keeps_its_choice_but_names_a_later_model_that_needs_no_conversion(first, later, value, is_warned):
+    reread = []
+
+    chosen = Converter(is_written=False, reread=reread).value(first | later, {"value": value})
+
+    assert type(chosen) is first
+    assert [f"although {later.__name__} takes it" in str(each) for each in reread] == [True] * is_warned
+
+
+class Find(Message[None]):
+    by: list[ById | ByCode]
+
+
+def test_that_warning_comes_once(recwarn):
+    warnings.simplefilter("default")
+    for code in ("007", "008"):
+        posted(Find, {"by": [{"value": code}] * 2})
+
+    assert ["Find.by: the input is converted for ById" in str(each.message) for each in recwarn] == [True]
 
 
 # --- fields that a caller has left out
