@@ -303,3 +303,38 @@ def test_a_computed_field_may_replace_its_source():
             return 100 * self.euros
 
     assert sent(Case(euros=2), Case, model(cents=int)).cents == 200
+
+
+def address(name: str, kind: Any, **default: Any) -> Any:
+    """Return a typed dict with a dataclass, whose fields the basic layout does not have."""
+    own = dataclasses.make_dataclass("Address", [("street", str), (name, kind, dataclasses.field(**default))])
+    return own, TypedDict("Customer", {"address": own})
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "new_kind", "default", "passes"),
+    [
+        (str, "", str, {"default": ""}, True),
+        (str | None, None, str | None, {"default": None}, True),
+        (int, 3, int, {"default": 3}, True),
+        (list[str], [], list[int], {"default_factory": list}, True),
+        (str, "", int, {"default": 5}, True),
+        (str | None, None, str, {"default": ""}, True),
+        (str, "555", str, {"default": ""}, False),
+        (str, "555", int, {"default": 0}, False),
+        (int, 0, int, {"default": 100}, False),
+        (int, 0, int | None, {"default": None}, False),
+        (str, "", int, {}, False),
+        (str, "", str, {"default_factory": str.__call__}, False),
+    ],
+)
+def test_a_swapped_field_passes_only_if_a_rename_would_give_the_same(kind, value, new_kind, default, passes) -> None:
+    old, before = address("fax", kind)
+    new, after = address("email", new_kind, **default)
+    customer = {"address": old("Mill Lane", value)}
+
+    if passes:
+        assert sent(customer, before, after) == {"address": new("Mill Lane")}
+    else:
+        with pytest.raises(LayoutMismatch, match=r'field\(was="fax"\), or was="" for a new one'):
+            sent(customer, before, after)

@@ -5,7 +5,8 @@ comparison, so the check foresees what the reader will refuse.
 
 - A new field gets the default, and a field that is gone is left out.
 - If each side has a field that the other side lacks, the field may have been renamed. Nobody can know, so the value is
-  refused until the author says: `amount: int = field(was="cents")`, or `was=""` for a new field.
+  refused until the author says: `amount: int = field(was="cents")`, or `was=""` for a new field. A map passes
+  if both readings give the same object, as when the old field has the default of the new one.
 
 A class of the basic layout that does not fit refuses all messages, as in every release. Earlier releases did not look
 into other classes, and programs rely on what passed then. So such a class refuses only the values that it concerns.
@@ -18,6 +19,7 @@ form alone: the stored form names its own fields, and anything else is for the d
 from __future__ import annotations
 
 import contextlib
+import enum
 import functools
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeAlias
@@ -348,7 +350,8 @@ class _ObjectMapper(NamedTuple):
         given = {index: value[each.name] for index, each in enumerate(self.theirs.fields) if each.name in value}
         if self.problem and not self.ours.reads_other_keys and given.keys() - self.sources.values():
             new = {each.name for index, each in enumerate(self.ours.fields) if index not in self.sources}
-            if new - value.keys():  # the dump of a model also has its computed fields
+            is_unused = all(self._is_unused(given[index]) for index in given.keys() - self.sources.values())
+            if new - value.keys() and not is_unused:  # the dump of a model also has its computed fields
                 raise LayoutMismatch(self.problem)
         rest = dict(value)  # a tag stays, and so do the extra values of a model
         keeps_others = self.ours.sort == "model" or self.ours.reads_other_keys
@@ -356,6 +359,15 @@ class _ObjectMapper(NamedTuple):
             if index in self.sources.values() or field.was == "" or not keeps_others:
                 rest.pop(field.name, None)
         return self._made(given, rest)
+
+    def _is_unused(self, item: Any) -> bool:
+        """Return whether the value of a field that the reader lacks says nothing, even if the field was renamed.
+
+        Each new field must then have that very value as its default, or else be unable to hold the value, if it is
+        empty.
+        """
+        new = [field for index, field in enumerate(self.described) if index not in self.sources and field.was is None]
+        return bool(new) and all(_is_default(field, item) or not (item or _may_hold(field, item)) for field in new)
 
     def _made(self, given: dict[int, Any], rest: dict[str, Any]) -> Any:
         """Return the reader's form of the fields that the writer has `given`. `rest` has the writer's other keys."""
@@ -425,6 +437,21 @@ def _default_of(field: FieldDescription) -> object:
         return packed(default, field.type.annotation)
     except Unkeepable:
         return default
+
+
+def _is_default(field: FieldDescription, plain: Any) -> bool:
+    is_constant = field.default is not msgspec.NODEFAULT or field.factory in (list, dict, set, tuple, frozenset)
+    if not is_constant or field.default is msgspec.UNSET or isinstance(field.default, enum.Enum):
+        return False  # the writer's number may mean another member
+    return encoded(_default_of(field)) == encoded(plain)
+
+
+def _may_hold(field: FieldDescription, plain: Any) -> bool:
+    try:
+        reader_of(field.type.annotation).part(field.type.annotation, encoded(plain))
+    except UNDECODABLE:
+        return field.is_required  # such a field has no other source
+    return True
 
 
 def _fixed_parts(entry: TypeEntry) -> dict[Any, int]:
