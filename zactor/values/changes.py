@@ -8,7 +8,7 @@ So a state also stores the *shape* of each class in it: fields, types and member
 
 Invariant: a stored value keeps its meaning, or the new code is refused. Only the user's `upgrade` may drop a value or
 give it another meaning, and `upgrade` can read the removed fields for that. An operator may drop a
-field in a return to earlier code (`droppable_fields.py`).
+field in a return to earlier code (`droppable_fields.py`). A default that nobody has seen is no stored value.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import functools
 import operator
 import sys
 import typing
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -77,6 +77,10 @@ Shapes: typing.TypeAlias = dict[str, Shape]
 decode_shapes = msgspec.msgpack.Decoder(Shapes).decode
 
 
+_UNSEEN = "$unseen"
+"""Stands in the place of a field's former name: see `with_unseen_fields`."""
+
+
 class ShapeMismatch(ValueError):
     """A change of a class would drop a stored value, or give it another meaning."""
 
@@ -131,6 +135,23 @@ def are_current(shapes: Shapes) -> bool:
                 return False
         return shapes_of(filter(None, kinds)) == shapes
     return False
+
+
+def with_unseen_fields(shapes: Shapes, filled: Mapping[type, set[str]]) -> Shapes:
+    """Return shapes with a mark on the fields that a `Migration` has `filled`, if it has stored a factory's results.
+
+    Until the next message nobody has seen those values, so earlier code may drop them. The owner of the state stores
+    the plain shapes with that message. No class has a marked shape, so a release that knows no marks stores the plain
+    shapes at its start.
+    """
+    marked = dict(shapes)
+    for kind, fields in filled.items():
+        name = f"{kind.__module__}:{kind.__qualname__}"
+        if name in shapes and any(_default_varies(kind, field) for field in fields):
+            shape = shapes[name]
+            marks = {field: (shape.type_of(field), _UNSEEN) for field in fields if not shape.former_name_of(field)}
+            marked[name] = msgspec.structs.replace(shape, fields=shape.fields | marks)
+    return marked
 
 
 def classes_named_in(content: bytes) -> set[type]:
@@ -191,6 +212,7 @@ class Migration:
         self._is_stale = False  # the last value has a field that is unknown to both the old shape and the class
         self.key_misfit = ""
         self.has_run_factory = False  # the `default_factory` of a new field, for any value that was read
+        self.filled: dict[type, set[str]] = {}  # the fields that have only unseen defaults, in all objects so far
         self._gone: dict[tuple[type, str], _GoneField] = {}  # of all values that were read: `read` does not reset it
 
     def read(self, content: bytes, *other: Any) -> Any:
@@ -312,6 +334,10 @@ class Migration:
         if shape.sort == "open model":
             gone = {name: item for name, item in gone.items() if old is not None and name in old.fields}
         self._check_gone(kind, gone, missing, old, shape)
+        if old is not None:
+            unseen = {*missing, *(name for name in unmoved if old.former_name_of(name) == _UNSEEN)}
+            generic = classes.generic_of(kind)
+            self.filled[generic] = self.filled.get(generic, unseen) & unseen
         for name in missing:
             self.has_run_factory |= name in _factories_of(kind)
             self.is_changed |= _default_varies(kind, name)  # else each read would give the object another value
@@ -351,6 +377,7 @@ class Migration:
         self.needs_upgrade |= bool(gone) and self._is_upgrade
         if old is None or not lost:
             return
+        lost = [name for name in lost if old.former_name_of(name) != _UNSEEN]
         declared_new = [name for name, (_, was) in shape.fields.items() if was == "" and name not in old.fields]
         if len(declared_new) < len(lost) and not self._is_upgrade:
             for name in list(lost):

@@ -82,6 +82,7 @@ class Attributes:
         "_tables",
         "_writer",
         "entries",
+        "filled",
     )
 
     def __init__(self, actor: Actor, given: dict[str, object], entries: Entries) -> None:
@@ -99,6 +100,7 @@ class Attributes:
         self._row_writer = ValueWriter()
         self._row_writer.classes = self._writer.classes  # one set, so the shapes cover the rows, too
         self._shaped = -1  # how many of these classes have their shapes in the entries; -1: there is no such entry
+        self.filled: dict[type, set[str]] | None = None  # as in the `Migration` of the last load
 
     def reset(self, defaults: dict[str, object]) -> None:
         """Replace all attributes of the object by these defaults and the unchanged settings and links."""
@@ -184,6 +186,7 @@ class Attributes:
         except ValueError as problem:
             raise UserError(f"{kind.__name__} cannot read its state: {problem}") from None
         self._take(source, opened.state, opened.tables)
+        self.filled = opened.migration.filled
         return opened
 
     def _take(self, source: Entries, stored: dict[str, object], tables: dict[int, Table[Any, Any]]) -> None:

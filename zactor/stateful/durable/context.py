@@ -31,10 +31,10 @@ from zactor.kernel.runtime import class_of
 from zactor.kernel.topics.publishing import check_topic
 from zactor.kernel.tracing import enter, switch_trace
 from zactor.kernel.versions import read_message
-from zactor.message import Envelope, Message, Ref, detached
+from zactor.message import Envelope, Message, Ref, detached, encode
 from zactor.stateful.durable.attributes import WATCHED_SIZE, Attributes, LargeAttributes
 from zactor.stateful.durable.durable_asks import DurableAsk, serve_ask
-from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, RNG, Entries, Kept, KeptAnswer, name_of
+from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, RNG, SHAPES, Entries, Kept, KeptAnswer, name_of
 from zactor.stateful.durable.outbox import MESSAGES_MAX, SIZE_MAX, is_too_much
 from zactor.stateful.durable.refusals import newer_state_text
 from zactor.stateful.durable.step_jobs import step_options
@@ -47,6 +47,7 @@ from zactor.stateful.feeds.messages import FeedOwner, ReadFeed, stored_item
 from zactor.stateful.feeds.writing import append_items, fit_feed
 from zactor.topics import Topic
 from zactor.tracing.current import make_current
+from zactor.values.changes import with_unseen_fields
 from zactor.values.codec import PLAIN
 from zactor.values.notes import own_size
 from zactor.values.text import readable
@@ -110,6 +111,7 @@ class DurableContext:
         self._effects: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         self._amounts: dict[str, tuple[int, int]] = {}  # the count and size of told messages, by receiver
         self._stream: random.Random | None = None
+        self._seen_shapes: bytes | None = None  # the entry `SHAPES` without marks, while the stored one has some
 
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two turns."""
@@ -215,6 +217,22 @@ class DurableContext:
         self._upgraded(version)
         return True
 
+    def _mark_unseen_fields(self) -> None:
+        """Let the shapes say which fields have only the defaults of this start: see `with_unseen_fields`."""
+        if not self._attributes.filled:
+            return
+        present = self.entries.shapes() or {}
+        if (marked := with_unseen_fields(present, self._attributes.filled)) != present:
+            self._seen_shapes = self.entries.values[SHAPES]
+            self.entries.put(SHAPES, encode(marked))
+
+    def note_seen(self) -> None:
+        """Remove the marks of unseen fields before anybody reads the state. The results wait for that record."""
+        if self._seen_shapes is not None:
+            self.entries.put(SHAPES, self._seen_shapes)
+            self._seen_shapes = None
+            self.save()
+
     def _upgraded(self, before: int) -> None:
         self._kernel.log("info", self.cell, "state_upgraded", {"before": before, "version": self._about.version})
 
@@ -255,6 +273,8 @@ class DurableContext:
 
         `Refused` is an answer, so the changes before a refusal count. Any other error undoes all changes.
         """
+        if self._seen_shapes is not None:
+            self.note_seen()
         value = None
         kept = None
         refusal = None

@@ -93,6 +93,7 @@ class JournalState:
 
     def page(self, request: ScanState) -> list[bytes]:
         """Return the pieces of the actor's only page for a SQL query."""
+        self._actor.note_seen()
         outline = outline_with(self._cell.kind, self._given)
         return page_of_actor(request, outline, self.shell.entries.values).pieces()
 

@@ -135,6 +135,7 @@ class JournaledActor(DurableContext):
         self.must_write |= self._attributes.commit()
         self.must_write |= self.timers.resume()
         if not self.must_write and SHAPES in entries.changes:  # nobody waits, so a recording of 0.1.0 replays the same
+            self._mark_unseen_fields()
             self._store.note(self.cell, entries.record())
         self.state.resume_outboxes()  # only now: a full outbox must not fail an `on_start` whose messages do not count
         self._finish()
@@ -151,6 +152,7 @@ class JournaledActor(DurableContext):
 
     def restore(self, export: Entries) -> None:
         """Replace attributes, timers and random state from an export, or change nothing. Raises `Refused`."""
+        self.note_seen()
         entries = self.entries
         attributes = Attributes(self._actor, self._given, export)
         self._in_transaction = True
@@ -349,7 +351,11 @@ class JournaledActor(DurableContext):
         self._use(saved.values)
         self._attributes.reset({})
         self._attributes.note_defaults()
+        recorded_shapes = saved.values.get(SHAPES)
         self._attributes.load(self.entries)
+        self._mark_unseen_fields()
+        if self.entries.values.get(SHAPES) != recorded_shapes:  # the recorded actor had no marks to remove
+            self._seen_shapes = None
         self.entries.changes = saved.changes
         self.timers.tokens = saved.timer_tokens
         self.state.noted = tuple(saved.noted)

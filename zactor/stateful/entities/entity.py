@@ -143,7 +143,7 @@ class Entity(DurableContext):
 
     # Beyond 30 attributes in its `__dict__`, Python would give each object its own keys: 1.7 KB.
     __slots__ = (
-        "_counters", "_first", "_head", "_is_erasing", "_notes_by_body", "_sender", "_shared", "_tap",
+        "_counters", "_first", "_head", "_is_erasing", "_notes_by_body", "_seen_shapes", "_sender", "_shared", "_tap",
         "key", "may_refuse", "memory", "place", "record", "segment", "shard", "shell", "size", "slot", "variables",
     )  # fmt: skip
 
@@ -294,14 +294,17 @@ class Entity(DurableContext):
             if not self._attributes.load_current() or entries.timer_classes or self._is_erasing:
                 self._commit()
         else:
-            self._take_over(self._attributes, entries)
+            is_upgraded = self._take_over(self._attributes, entries)
             self._commit()
+            if not (self.key or is_upgraded):  # an entity with a key is opened only for a message
+                self._mark_unseen_fields()
         warn_of_stored_defaults(self.cell, self._actor, self.shard.runtime.hidden_settings)
         if entries.changes.keys() == _ONLY_TIMER_NUMBER:  # of a timer of `on_start`, and no attribute has it
             entries.roll_back()
 
     def _begin(self, entries: Entries) -> None:
         kind = self.cell.kind
+        self._seen_shapes = None
         self._actor = kind.__new__(kind)
         self._in_transaction = True
         self._attributes = Attributes(self._actor, self.shard.runtime.given, entries)

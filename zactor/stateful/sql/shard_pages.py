@@ -91,6 +91,8 @@ class ShardScans:
         """Return the encoded page for a request. Raises `NotCached` and `Corrupt`."""
         shard = self._shard
         cell = shard.cell
+        if (without_key := shard.runtime.active.get("")) is not None:
+            without_key.note_seen()
         runs: RunColumns | None = getattr(cell.kind, "_run_columns", None)
         outline = outline_with(cell.kind, shard.runtime.given) if runs is None else runs.outline
         writer = PageWriter(request, outline, lambda shared_id: shard.shared.named(rows.shared_name(shared_id)))
