@@ -12,6 +12,7 @@ former names of fields. They may take more bytes than the value itself, but the 
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import Any
 
 import msgspec
@@ -24,6 +25,9 @@ from zactor.values.reading import DECLARED, OBJECTS
 
 GROWTH_MAX = 16
 """A value counts with at least this fraction of its bytes, so that a limit still bounds the memory."""
+
+CACHED_SIZE_MAX = 4096
+"""The most bytes of a value whose size is cached, so that the cache holds at most 1 MiB."""
 
 _NOTES = frozenset(("given", "types", "was", "dump"))
 """The keys of `StoredObject.more` that are notes. With `given`, the key `set` is one, too."""
@@ -41,7 +45,14 @@ def own_size(content: bytes) -> int:
     """Return the bytes of an encoded value without its notes, and without those of values that it holds as bytes."""
     if b"\x06object" not in content or not may_have_notes(content):  # most values need no further call
         return len(content)
+    return _size_of_small(content) if len(content) <= CACHED_SIZE_MAX else _size_without_notes(content)
+
+
+def _size_without_notes(content: bytes) -> int:
     return max(len(_NoteRemover(enters_bytes=True).rewritten(content)), len(content) // GROWTH_MAX)
+
+
+_size_of_small = functools.lru_cache(maxsize=256)(_size_without_notes)  # an outbox measures a message three times
 
 
 def without_notes(content: bytes) -> bytes:

@@ -381,27 +381,31 @@ class _GivenWriter(_SentWriter):
     def __init__(self, reader: ValueReader) -> None:
         super().__init__(reader)
         self._frames: dict[tuple[Any, ...], tuple[Any, str, str, msgspec.Raw]] = {}
+        self._members: dict[int, tuple[enum.Enum, msgspec.Raw]] = {}  # by `id`, which stays taken while it is held
 
     def with_set_fields(self, model: Any) -> bytes | None:
         """Encode a model. Return None if it has no exact dump, or no stored form."""
-        is_plain = models.has_plain_dump(model.__class__)
-        found = (None,) if is_plain and models.is_usual(model) else models.exact_dump(model)
-        if found is None:
-            return None
         try:
-            if is_plain:
-                return self.dumps(model)
-            content = msgspec.msgpack.decode(self.dumps(model))
+            if models.has_plain_dump(model.__class__):
+                return self.dumps(model) if models.is_usual(model) or models.exact_dump(model) else None
+            if (found := models.exact_dump(model)) is None:
+                return None
+            packed = msgspec.msgpack.decode(self.dumps(model))
         except Unkeepable:
             return None
-        match content:
-            case [_, _, _, _, [_, keys, items]]:  # else the stored form is the dump
-                keys.append("dump")
-                items.append(encoded(*found))
-        return encoded(content)
+        match packed:
+            case [_, _, _, _, [_, keys_of_more, items_of_more]]:  # else the stored form is the dump
+                keys_of_more.append("dump")
+                items_of_more.append(encoded(*found))
+        return encoded(packed)
 
     def _packed(self, value: Any) -> Any:
         kind = value.__class__
+        if isinstance(value, enum.Enum) and len(self._members) < FRAMES_MAX:
+            if id(value) not in self._members:
+                self._members[id(value)] = value, msgspec.Raw(encoded(self._object(value)))
+            _, member = self._members[id(value)]
+            return member
         if not _is_usual_model(kind):
             return super()._packed(value)
         fields = value.__dict__
