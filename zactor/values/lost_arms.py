@@ -9,6 +9,7 @@ it. A rival is another type that the old union had.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Any
 
 from zactor.values.changes import Shape, Shapes
@@ -27,9 +28,18 @@ class LostArms:
     """Judges the parts of the stored value `body`.
 
     `classes` has today's class for each name of `shapes`, or None. `declared` has the classes in today's type.
+    `was_array` says by short name how a class travelled, as far as the value's layout tells.
     """
 
-    def __init__(self, body: bytes, shapes: Shapes, classes: dict[str, Any], declared: frozenset[type]) -> None:
+    def __init__(
+        self,
+        body: bytes,
+        shapes: Shapes,
+        classes: dict[str, Any],
+        declared: frozenset[type],
+        was_array: Mapping[str, bool],
+    ) -> None:
+        self._was_array = was_array
         self._shapes = shapes
         self._classes = classes
         self._by_short_name = {short_name(name): shape for name, shape in shapes.items()}
@@ -88,7 +98,8 @@ class LostArms:
         if old.sort in ("enum", "flag"):
             return any(isinstance(loads(each), tuple | list | dict) for each in old.members.values())
         if old.sort == "fields":
-            return _has_room(old, plain, own)
+            is_array = isinstance(plain, list | tuple)
+            return self._was_array.get(rival, is_array) == is_array and _has_room(old, plain, own)
         return "model" not in old.sort or isinstance(plain, dict) or "root" in old.fields
 
     def has_made(self, value: Any, arms: list[Any], old_type: str) -> bool:

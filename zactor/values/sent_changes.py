@@ -13,6 +13,7 @@ import enum
 import functools
 import re
 import sys
+from collections.abc import Mapping
 from typing import Any, TypeAlias
 
 import msgspec
@@ -65,13 +66,19 @@ def omitted_defaults(described: TypeDescription) -> dict[str, bytes]:
 
 
 def read_changed(
-    annotation: Any, body: bytes, shapes: Shapes, migration: Migration, omitted: OmittedDefaults | None = None
+    annotation: Any,
+    body: bytes,
+    shapes: Shapes,
+    migration: Migration,
+    omitted: OmittedDefaults | None = None,
+    was_array: Mapping[str, bool] | None = None,
 ) -> Any:
     """Decode a value with the present classes. `shapes` describes the classes with which the value was encoded.
 
+    `was_array` is that of `LostArms`.
     Raises `ShapeMismatch` if a change of a class would lose a part or its meaning, and else ValueError for a bad value.
     """
-    reader = _ChangedReader(annotation, body, shapes, migration, omitted or {})
+    reader = _ChangedReader(annotation, body, shapes, migration, omitted or {}, was_array or {})
     try:
         value = reader.value(
             describe_type(annotation), msgspec.msgpack.decode(body, ext_hook=reader.extension), "", is_dump=False
@@ -102,7 +109,13 @@ class _ChangedReader:
     """
 
     def __init__(
-        self, annotation: Any, body: bytes, shapes: Shapes, migration: Migration, omitted: OmittedDefaults
+        self,
+        annotation: Any,
+        body: bytes,
+        shapes: Shapes,
+        migration: Migration,
+        omitted: OmittedDefaults,
+        was_array: Mapping[str, bool],
     ) -> None:
         self._leaves = reader_of(annotation)
         self._migration = migration
@@ -115,7 +128,7 @@ class _ChangedReader:
         self._old_names = {kind: name for name, kind in classes.items() if kind is not None}
         self._present_names = tuple((short_name(name), kind.__name__) for kind, name in self._old_names.items())
         self._gone = [name for name, kind in classes.items() if kind is None]
-        self._lost_arms = LostArms(body, shapes, classes, classes_in_type(annotation))
+        self._lost_arms = LostArms(body, shapes, classes, classes_in_type(annotation), was_array)
         self.lost_class = ""
 
     def extension(self, code: int, content: memoryview) -> Any:

@@ -123,3 +123,53 @@ def test_the_factory_of_a_new_field_gives_a_stored_value_one_result(place: str, 
                 seen += [read_everywhere(stage, app, [place])[place] for _ in range(2)]
 
     assert seen == seen[:1] * 4
+
+
+IN_A_UNION = """
+from typing import NamedTuple
+from zactor import Refused
+
+class Money(NamedTuple):
+    cents: int
+    unit: str
+
+{voucher}
+class Carry(Message[None]):
+    held: Money | Voucher
+    tag: str = ""
+
+class Problem(Refused):
+    pass
+
+def made():
+    return {made}
+
+def shown(value):
+    return repr(value)
+"""
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_removed_arm_is_refused_only_if_it_travelled_as_the_stored_value_did(is_lost: bool, monkeypatch) -> None:
+    deployment = Deployment(monkeypatch)
+    voucher = "@dataclasses.dataclass\nclass Voucher:\n    code: str\n"
+    if is_lost:  # the same bytes as those of `Money(500, "EUR")`
+        voucher = "class Voucher(msgspec.Struct, array_like=True, tag=500):\n    code: str\n"
+    made = 'Voucher("EUR")' if is_lost else 'Money(500, "EUR")'
+    source = Source(IN_A_UNION.format(voucher=voucher, made=made), APP)
+    app = load(source)
+    with deployment.started(nodes_of(app) | {"giver": app.Keeper, "caller": app.Caller}) as running:
+        store_everywhere(running, app)
+        source = source.replaced(voucher, "").replaced(" | Voucher", "")
+        source = source.replaced("class Money(NamedTuple):", "@dataclasses.dataclass\nclass Money:")
+
+        found = refusals(deployment, running, load(source))
+
+    if is_lost:
+        assert all("no class Voucher" in found[place] for place in ("timer", "outbox", "kept answer")), found
+        return
+    assert not any(found.values()), found
+    app = load(source)
+    app.is_up = True
+    with deployment.started(nodes_of(app) | {"giver": app.Keeper, "caller": app.Caller, "receiver": app.Keeper}) as new:
+        assert read_everywhere(new, app) == dict.fromkeys(PLACES, "Money(cents=500, unit='EUR')")

@@ -347,6 +347,14 @@ def reading(kind: Any, layout: bytes) -> Reading:
         raise LayoutMismatch(f"the description of the message's fields is damaged: {problem}") from None
 
 
+@functools.lru_cache(maxsize=4096)
+def array_classes(layout: bytes) -> dict[str, bool]:
+    """Return whether each class with fields in a layout travels as an array, by name. Shared names are left out."""
+    entries = _table_in(msgspec.msgpack.decode(layout)).entries if layout else []
+    forms = {(each.name, each.is_positional) for each in entries if each.has_fields}
+    return {name: is_array for name, is_array in forms if (name, not is_array) not in forms}
+
+
 def _are_alike(one: Node, other: Node) -> bool:
     return bool(_bare(_without_table(one)) == _bare(_without_table(other)))
 

@@ -28,6 +28,7 @@ from zactor.stateful.durable.kept_values import (
     changed_shapes_ids,
     kept_in,
     kept_value,
+    layouts_in,
     shapes_in,
 )
 from zactor.stateful.durable.messages import ReadKept
@@ -49,7 +50,8 @@ STALLED_S = 5.0
 
 Ask: TypeAlias = Callable[[str, Any], Awaitable[Any]]
 
-_SHAPES_ROWS = rows.OWN + (LAYOUT + SHAPES_SIGN).encode()
+_LAYOUT_ROWS = rows.OWN + LAYOUT.encode()
+_SHAPES_ROWS = _LAYOUT_ROWS + SHAPES_SIGN.encode()
 _ANSWER_ROWS = rows.OWN + IDEMPOTENT.encode()
 
 
@@ -58,9 +60,11 @@ async def objection(ask: Ask, node: str, *, has_shards: bool) -> str:
     check = KeptCheck(node)
     for address in await shard_addresses(ask, node) if has_shards else [node]:
         try:
-            shapes = (await ask(address, ReadKept())).shapes
+            first = await ask(address, ReadKept())
         except Unhandled:  # a process of the version before, which keeps no shapes
             continue
+        shapes = first.shapes
+        check.layouts |= first.layouts
         marks = (*changed_shapes_ids(shapes), FAILURE)
         if not droppable_fields.is_counting():
             async for values in _pages(ask, address, marks):
@@ -104,6 +108,8 @@ class KeptRows:
             if row.startswith(_SHAPES_ROWS):
                 shapes = shapes_in(rows.own_entries([(row, value)]))
                 self.changed |= {mark: shapes[mark] for mark in changed_shapes_ids(shapes)}
+            elif row.startswith(_LAYOUT_ROWS):
+                self._check.layouts |= layouts_in(rows.own_entries([(row, value)]))
             elif row.startswith(_ANSWER_ROWS):
                 self._answers[row] = value
             elif row.startswith(rows.OUTBOX) and self.changed:

@@ -190,7 +190,7 @@ class Entries:
         _, body = kept
         if shapes is not None and has_changed(shapes):
             with contextlib.suppress(ValueError, TypeError, TooLarge):  # `opaque` reports a misfit
-                new = converted("", body, shapes)
+                new = converted("", body, shapes, layout=self.layout_of_kept(kept))
                 return self.answer(kind, new.value) if new.has_run_factory else kept
         return kept
 
@@ -221,6 +221,12 @@ class Entries:
         shapes_id = shapes_id_in(kind)
         return self.values.get(LAYOUT + shapes_id) if shapes_id else None
 
+    def layout_of_kept(self, kept: Kept) -> bytes:
+        """Return the text of a kept value's layout, or b"" if it has none."""
+        kind, _ = kept
+        text: bytes = self.values.get(LAYOUT + kind, b"")
+        return text
+
     def as_written(self, kept: Kept) -> Opaque:
         """Return a kept value unchanged, with the layout of the code that wrote the value."""
         kind, body = kept
@@ -242,7 +248,7 @@ class Entries:
             # An older release has stored no type table, and the receiver may have other classes than this process.
             return Opaque(name=written.name, body=written.body, layout=present_layout(shapes) or written.layout)
         try:
-            new = converted(written.name, body, shapes)
+            new = converted(written.name, body, shapes, layout=self.layout_of_kept(kept))
         except MessageIsGone:
             return written
         except ValueError as problem:

@@ -19,7 +19,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, basic_mark, layout_of
+from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, array_classes, basic_mark, layout_of
 from zactor.message import Message
 from zactor.stateful.durable.stored_errors import migrated_error, migrated_wire
 from zactor.system.checksum import crc32c
@@ -163,14 +163,16 @@ class MessageIsGone(ValueError):
     """The class of a kept message is gone here. The receiver may still have the class."""
 
 
-def converted(wire: str, body: bytes, content: bytes, how: str = "", *, is_upgrade: bool = False) -> ConvertedValue:
+def converted(
+    wire: str, body: bytes, content: bytes, how: str = "", *, is_upgrade: bool = False, layout: bytes = b""
+) -> ConvertedValue:
     """Return a kept value with the present classes. Raises ValueError if a part would be lost or change in meaning.
 
-    `how` and `is_upgrade` are passed to the `Migration`.
+    `how` and `is_upgrade` are passed to the `Migration`. `layout` is the text of the value's stored layout.
     """
     entry = _decode_entry(content)
     if entry.position is None:
-        return _converted(entry, wire, body, how, is_upgrade=is_upgrade)
+        return _converted(entry, wire, body, layout, how, is_upgrade=is_upgrade)
     fields = msgspec.msgpack.decode(body)
     inner = fields[entry.position]
     migration = Migration(entry.shapes, how, is_upgrade=is_upgrade)
@@ -181,13 +183,15 @@ def converted(wire: str, body: bytes, content: bytes, how: str = "", *, is_upgra
     elif entry.form == "value":
         fields[entry.position] = dumps(migration.read(inner))
     else:  # a `WrappedValue`
-        inner_wire, inner_body, *_ = inner
-        new = _converted(entry, inner_wire, inner_body, how, is_upgrade=is_upgrade)
+        inner_wire, inner_body, _, inner_layout, *_ = inner
+        new = _converted(entry, inner_wire, inner_body, inner_layout, how, is_upgrade=is_upgrade)
         fields[entry.position] = new.wire, new.body, *(new.layout or ("", b""))
     return ConvertedValue(wire, encode(fields), None, None, is_inner=True)
 
 
-def _converted(entry: ShapesEntry, wire: str, body: bytes, how: str, *, is_upgrade: bool) -> ConvertedValue:
+def _converted(
+    entry: ShapesEntry, wire: str, body: bytes, layout: bytes, how: str, *, is_upgrade: bool
+) -> ConvertedValue:
     message = _message_class(entry, wire)
     shapes = dict(entry.shapes)
     if (
@@ -197,7 +201,7 @@ def _converted(entry: ShapesEntry, wire: str, body: bytes, how: str, *, is_upgra
         shapes[f"{message.__module__}:{message.__qualname__}"] = old_shape
     annotation = message if entry.form == "message" else message.answer
     migration = Migration(shapes, how, is_upgrade=is_upgrade)
-    value = read_changed(annotation, body, shapes, migration, entry.omitted)
+    value = read_changed(annotation, body, shapes, migration, entry.omitted, array_classes(layout))
     if entry.answer_keys and (misfit := key_misfit(annotation, value, entry.answer_keys, may_have_more=True)):
         raise ValueError(f"the answer to {message.__name__} {misfit}")
     try:

@@ -40,6 +40,11 @@ def shapes_in(values: Mapping[str, Any]) -> dict[str, bytes]:
     return {name[1:]: content for name, content in values.items() if name.startswith(prefix)}
 
 
+def layouts_in(values: Mapping[str, Any]) -> dict[str, bytes]:
+    """Return the layouts of the kept values that have shapes among some entries, by kind."""
+    return {name[1:]: text for name, text in values.items() if name[0] == LAYOUT and shapes_id_in(name)}
+
+
 def changed_shapes_ids(shapes: Mapping[str, bytes]) -> list[str]:
     """Return the marks of the shapes that the code does not have any more."""
     return [mark for mark, content in shapes.items() if has_changed(content)]
@@ -76,6 +81,7 @@ class KeptCheck:
 
     def __init__(self, node: str) -> None:
         self._node = node
+        self.layouts: dict[str, bytes] = {}  # by kind; a process of 0.8.0 or earlier does not name them
         self._counts: Counter[tuple[str, str]] = Counter()
 
     def add(self, values: Iterable[KeptValue], shapes: Mapping[str, bytes]) -> None:
@@ -93,7 +99,8 @@ class KeptCheck:
             if value.mark == FAILURE:
                 _check_failure(value.kind)
             else:
-                converted(value.kind.partition(MARK)[0], value.body, shapes[value.mark])
+                layout = self.layouts.get(value.kind, b"")
+                converted(value.kind.partition(MARK)[0], value.body, shapes[value.mark], layout=layout)
         except ValueError as problem:
             return str(problem) or type(problem).__name__
         finally:
@@ -117,6 +124,7 @@ def objection_to_entries(node: str, values: Mapping[str, Any], now_ns: int) -> s
     check = KeptCheck(node)
     shapes = shapes_in(values)
     if marks := changed_shapes_ids(shapes):
+        check.layouts = layouts_in(values)
         check.add((each for _, each in kept_in(values, marks, now_ns)), shapes)
     return check.objection()
 

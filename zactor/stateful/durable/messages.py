@@ -36,6 +36,7 @@ class KeptPage(msgspec.Struct, frozen=True, array_like=True):
     shapes: dict[str, bytes]
     values: list[KeptValue]
     start: bytes | None
+    layouts: dict[str, bytes] = {}  # by kind, in the page with the shapes
 
 
 class ReadKept(Message[KeptPage], wire=f"{BUILT_IN}ReadKept", idempotent=True):

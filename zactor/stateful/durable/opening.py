@@ -97,8 +97,10 @@ class OpenedState:
         own_shapes = self._entries.shapes_of_kept(kept)
         if own_shapes is not None:
             _, body = kept
+            layout = self._entries.layout_of_kept(kept)
             try:
-                return converted(written.name, body, own_shapes, self._how, is_upgrade=self._is_upgrade).value
+                new = converted(written.name, body, own_shapes, self._how, is_upgrade=self._is_upgrade, layout=layout)
+                return new.value
             except ValueError as problem:
                 if self._is_upgrade:  # it may cancel the timer
                     return None

@@ -9,7 +9,7 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import Forbidden, Refused, Unhandled
 from zactor.kernel.cell import sender_name
 from zactor.stateful.durable.export import pieces_of, read_copy
-from zactor.stateful.durable.kept_values import FAILURE, kept_in, shapes_in
+from zactor.stateful.durable.kept_values import FAILURE, kept_in, layouts_in, shapes_in
 from zactor.stateful.durable.messages import (
     AdoptState,
     GetCopy,
@@ -126,7 +126,7 @@ class Operating:
         """Answer a `ReadKept` from the entries, and then from the outboxes that the store has elsewhere."""
         values = self._shell.entries.values
         if not message.marks:
-            return KeptPage(shapes_in(values), [], None)
+            return KeptPage(shapes_in(values), [], None, layouts_in(values))
         if message.start.startswith(_IN_THE_STORE):
             page, start = self._shell.store.read_outboxes(message.marks, message.start.removeprefix(_IN_THE_STORE))
             return KeptPage({}, page, None if start is None else _IN_THE_STORE + start)
