@@ -222,6 +222,18 @@ def test_a_folder_in_which_no_file_can_be_mapped(tmp_path: Path, monkeypatch: py
     assert only(doctor._recordings, tmp_path).state == "wrong"
 
 
+def test_a_full_disk_is_a_finding_and_no_bus_error(tmp_path: Path) -> None:
+    full = 'mount -t tmpfs -o size=64k none "$0" && ! head -c 1m /dev/zero > "$0/filler" && exec "$@"'
+    inside = ["unshare", "--map-root-user", "--mount", "sh", "-c", full, str(tmp_path)]
+    if not shutil.which("unshare") or subprocess.run([*inside, "true"], capture_output=True).returncode:
+        pytest.skip("there are no namespaces here")
+    script = f"from zactor.cli.commands.doctor import Path, _recordings; print(*_recordings(Path({str(tmp_path)!r})))"
+
+    done = subprocess.run([*inside, sys.executable, "-c", script], capture_output=True, text=True)
+
+    assert (done.returncode, "free some space" in done.stdout) == (0, True), done.stderr
+
+
 def test_the_folder_that_is_looked_at_is_the_nearest_that_is_there(tmp_path: Path) -> None:
     assert doctor._nearest(tmp_path / "not" / "yet") == tmp_path
 

@@ -6,6 +6,7 @@ if everything works but may surprise; or `wrong`, which makes the exit code 1.
 
 from __future__ import annotations
 
+import errno
 import importlib.metadata
 import mmap
 import os
@@ -42,7 +43,7 @@ from zactor.plugins.libraries import (
 )
 from zactor.recording.file import RING_BYTES
 from zactor.recording.tape import not_compiled
-from zactor.system.files import OPEN_FILES_MAX, file_system_name
+from zactor.system.files import OPEN_FILES_MAX, allocate, file_system_name
 from zactor.system.machine import clock_sources
 from zactor.system.processes import own_processes
 from zactor.system.sockets import trouble_with_sockets
@@ -290,7 +291,8 @@ def _disk(folder: Path) -> Iterator[Finding]:
 def _recordings(folder: Path) -> Iterator[Finding]:
     try:
         with tempfile.TemporaryFile(dir=folder) as file:
-            file.truncate(mmap.PAGESIZE)
+            # Without its block, the page would raise SIGBUS on a full disk.
+            allocate(file.fileno(), 0, mmap.PAGESIZE)
             with mmap.mmap(file.fileno(), mmap.PAGESIZE) as mapped:
                 mapped[:4] = b"tick"
                 mapped.flush()
@@ -298,7 +300,9 @@ def _recordings(folder: Path) -> Iterator[Finding]:
             assert file.read(4) == b"tick", "what is written to a mapped file is in the file"
     except OSError as problem:
         text = f"{folder}: no file can be mapped: {problem.strerror or problem}"
-        yield Finding("recordings", "wrong", text, "keep topologies on a local disk: --dir DIR or ZACTOR_DIR")
+        is_full = problem.errno in (errno.ENOSPC, errno.EDQUOT)
+        mend = "free some space" if is_full else "keep topologies on a local disk: --dir DIR or ZACTOR_DIR"
+        yield Finding("recordings", "wrong", text, mend)
     else:
         how = f"in Python, since {not_compiled}" if not_compiled else "in C"
         yield Finding("recordings", "ok", f"{folder}: files can be mapped; records are written {how}")
