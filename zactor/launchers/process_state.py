@@ -147,6 +147,7 @@ class LaunchedProcess:
         self.because: str | None = None  # the last reason that the process reported before its end
         self.ending: str | None = None  # why the process was told to stop
         self.overdue: asyncio.TimerHandle | None = None  # kills the process if it does not stop in time
+        self.is_killed_early = False  # a user has had the process killed before its time to stop was over
         self.progress_s = 0.0  # the loop's time of the order to stop, or of the last stop of a node
         self.returns = False  # the process was told to stop, and a command will restart it
         self.proven = False  # all nodes have been ready since a command last started the process
@@ -297,11 +298,19 @@ class LaunchedProcess:
     def cut_off(self, code: int) -> None:
         """Set `cut_short` for the nodes that had not finished their stop when the process ended with this exit code."""
         for node in self.nodes.values():
-            if node.state not in ("created", "stopped", "failed"):
-                is_late = -code in (signal.SIGKILL, signal.SIGALRM)
-                node.cut_short = (
-                    _too_late(node.instance) if is_late else exit_text(code, "its process ended during its stop")
-                )
+            if node.state in ("created", "stopped", "failed"):
+                continue
+            if self.is_killed_early:
+                node.cut_short = "it was killed on request, before it had finished its stop"
+            elif self._is_late(code):
+                node.cut_short = _too_late(node.instance)
+            else:
+                node.cut_short = exit_text(code, "its process ended during its stop")
+
+    def _is_late(self, code: int) -> bool:
+        """Return whether a process was ended for the length of its stop, and not by `kill -9` or for its memory."""
+        stop_s = asyncio.get_running_loop().time() - self.progress_s
+        return -code == signal.SIGALRM or (-code == signal.SIGKILL and stop_s >= self.process.stop_timeout_ns / 1e9)
 
     def life(self, name: str, state: str, because: str) -> None:
         """Record the life state that a node reported, such as `ready`, with its error or the reason of its stop."""
@@ -344,6 +353,7 @@ class LaunchedProcess:
         if self.overdue is not None:
             self.overdue.cancel()
             self.overdue = None
+        self.is_killed_early = False
         self.handle = self.found = self.endpoint = self.ending = self.because = None
         self.faults = {fault.number: fault for fault in self.inside()}  # a pause ends with its incarnation
         self.did = self.told  # the next incarnation starts with these faults

@@ -359,8 +359,9 @@ class Processes:
         await self._until(lambda: all(each.handle is None or self._is_away(each) for each in self._members.values()))
 
     def kill(self) -> None:
-        """Kill all processes."""
+        """Kill all processes at once, as a second Ctrl-C asks."""
         for member in self._members.values():
+            member.is_killed_early = member.handle is not None
             self._kill(member)
 
     def kill_unstarted(self) -> None:
@@ -371,7 +372,8 @@ class Processes:
 
     def _kill(self, member: LaunchedProcess) -> None:
         if member.handle is not None:
-            self.say("process", member.process.name, "killed", "it did not stop in time")
+            because = "a second signal has asked for that" if member.is_killed_early else "it did not stop in time"
+            self.say("process", member.process.name, "killed", because)
             member.handle.kill()
 
     def kill_process(self, name: str) -> None:
