@@ -356,6 +356,23 @@ async def test_a_node_that_was_down_before_holds_up_only_its_replicas(tmp_path, 
         assert (outcome.down_before, "stop w/2" in EVENTS) == ((broken,), broken == "other")
 
 
+@pytest.mark.parametrize(
+    ("failed_with", "then", "goes_on"), [("a", "b", True), ("a", "a", False), ("b", "c", False), ("", "b", False)]
+)
+@virtual
+async def test_a_replica_that_fails_with_its_old_code_holds_up_no_new_code(tmp_path, failed_with, then, goes_on):
+    workers = ["w/0", "w/1", "w/2"]
+    async with VirtualRun(tmp_path, pool_beside(0)) as story:
+        await story.run.restart_nodes(workers, "first", 5, code=failed_with and "a")
+        story.engine.failing = {"w/2"}
+        assert (await story.run.restart_nodes(["w/2"], "again", 5, code=failed_with)).failed
+        EVENTS.clear()
+
+        await story.run.restart_nodes(workers, "deploy", 5, code=then)
+
+        assert ("stop w/0" in EVENTS, "stop w/1" in EVENTS, story.run.down) == (goes_on, goes_on, {"w/2"})
+
+
 @pytest.mark.parametrize("how", ["restart", "up"])
 @pytest.mark.parametrize("fault", ["crash", "host"])
 @pytest.mark.parametrize("is_good", [True, False])

@@ -75,6 +75,8 @@ class Run(Processes):
         self.prepared.set()
         self._held_back: set[str] = set()  # nodes whose state was moved by a change that then failed
         self._unrecovered: set[str] = set()  # nodes that their restart policy has started, and were not ready since
+        self._ready_as: dict[str, Process] = {}  # the process of each node when a command last found the node ready
+        self._unchanged: set[str] = set()  # nodes that a command has started with that process, and not ready since
 
     @property
     def book(self) -> Book:
@@ -97,8 +99,15 @@ class Run(Processes):
 
     @property
     def excused(self) -> set[str]:
-        """The nodes whose failure says nothing of a change: their host is away, or they could not start before it."""
-        return self._unrecovered.union(*(each.nodes for each in self._members.values() if self._is_away(each)))
+        """The nodes whose failure says nothing of a change: their host is away, or they could not start before it.
+
+        A node that has failed without any change is excused only for a real change. A restart that is merely repeated
+        would else end one replica after the other, if the cause is common to all.
+        """
+        homes = self._homes(self._unchanged)
+        changed = {name for name, member in homes.items() if member.process != self._ready_as[name]}
+        away = (each.nodes for each in self._members.values() if self._is_away(each))
+        return self._unrecovered.union(changed, *away)
 
     async def start_nodes(
         self, names: Collection[str], timeout_s: float, renewed: Collection[Process] = (), code: str | None = None
@@ -457,6 +466,7 @@ class Run(Processes):
         if report.state == "ready" and incarnation == member.incarnation:
             self.halts.forget(report.node)
             self._unrecovered.discard(report.node)
+            self._unchanged.discard(report.node)
         super()._on_report(member, incarnation, report)
 
     def _launch(self, member: LaunchedProcess) -> None:
@@ -476,6 +486,7 @@ class Run(Processes):
         except TimeoutError:
             raise Busy(f"another change of {self._topology.name} is still in progress; try again") from None
         try:
+            self._ready_as |= {name: member.process for name, member in self._homes(self.ready).items()}
             yield deadline_s
         finally:
             self._turn.release()
@@ -519,6 +530,9 @@ class Run(Processes):
                 self._launch(member)
         if code is not None:
             self._note_processes()
+        for name, member in homes.items():
+            if member.process.code and member.process == self._ready_as.get(name):  # code on the disk may have changed
+                self._unchanged.add(name)
         for name, member in inside.items():
             member.nodes[name].begin()
         self._publish()  # before the nodes start, since they need their links
@@ -601,6 +615,7 @@ class Run(Processes):
             member.install(Process(name, member.process.number, member.process.transport, ()))
             member.gone = REMOVED
         self._unrecovered &= self.nodes.keys()
+        self._unchanged &= self.nodes.keys()
         self._topology = wanted
         self._engine.use(wanted)
         self._files.write("run.json", wanted)
