@@ -39,11 +39,11 @@ def watched(monkeypatch, stacks, turning=None, queue=()):
     frames = world.kernel.peers.busy.readers = dict.fromkeys([*BOOK.processes, "unknown"])
     world.kernel.peers.busy.frames = lambda cause, _ns, is_disk: world.signs.append(cause) or frames
     world.threading.Event = lambda: Mock(wait=lambda s: [] in seen or wait(s), is_set=lambda: [] in seen)
-    world.threading.Thread = lambda target, **_: Mock(start=target)
+    world.start_thread = lambda work, _name: work()
     world.asyncio = Mock(run=asyncio.run, sleep=lambda seconds: asyncio.sleep(0, wait(seconds)))
     world.Speaker = lambda _, node: Mock(write=lambda *event: world.log.append((node, event[2]["busy_ms"])))
     world.stack_of = lambda _thread, depth: seen[-1][:depth]
-    for name in ("threading", "asyncio", "Speaker", "Sockets", "stack_of"):
+    for name in ("threading", "start_thread", "asyncio", "Speaker", "Sockets", "stack_of"):
         monkeypatch.setattr(watchdog, name, getattr(world, name))
     watchdog.LoopWatchdog(world, "").start()
     return world

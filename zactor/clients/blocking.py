@@ -29,7 +29,7 @@ from zactor.clients.aio import AsyncWatch as AsyncWatch
 from zactor.clients.aio import ClientClosed as ClientClosed
 from zactor.clients.awaitables import RunInLoop
 from zactor.clients.blocking_map import blocking_map
-from zactor.clients.client_thread import ClientThread, check_may_wait, is_under_gevent
+from zactor.clients.client_thread import ClientThread, check_may_wait
 from zactor.clients.mapping import ClientTransport
 from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
@@ -40,6 +40,7 @@ from zactor.home.folders import Home
 from zactor.kernel.asking.mapping import MapOptions, TaskWindow
 from zactor.live.world import Book
 from zactor.message import Message, Opaque, Ref, Sendable, Stream
+from zactor.system.threads import is_under_gevent
 from zactor.units import TimeSpan, to_seconds
 
 if TYPE_CHECKING:

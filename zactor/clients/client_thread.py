@@ -22,21 +22,14 @@ from typing import Any, Generic, TypeVar
 from zactor.clients.aio import AsyncClient, check_usable
 from zactor.clients.connection import CLOSE_S
 from zactor.errors import ActorFailed, OutcomeUnknown
+from zactor.system.threads import is_under_gevent, unpatched
 
 A = TypeVar("A")
 
 
-def is_under_gevent() -> bool:
-    """Return whether gevent has replaced the threads of this process by greenlets."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_module_patched("threading"))
-
-
 def _real_lock() -> Any:
     """Return a lock of the operating system, also under gevent."""
-    if is_under_gevent():
-        return sys.modules["gevent.monkey"].get_original("_thread", "allocate_lock")()
-    return threading.Lock()
+    return unpatched("_thread", "allocate_lock")()
 
 
 class ClientThread:
@@ -68,7 +61,7 @@ class ClientThread:
             sys.modules["gevent"].get_hub()
             importlib.import_module("gevent.event")
             self._is_serving = True
-            sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(self._serve, ())
+            unpatched("_thread", "start_new_thread")(self._serve, ())
         else:
             self._thread.start()
 

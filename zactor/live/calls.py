@@ -14,7 +14,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor
 from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, TypeAlias
@@ -24,6 +24,7 @@ from zactor.live.speakers import speaker
 from zactor.live.watchdog import calls_of_thread
 from zactor.system.stacks import suspended_calls
 from zactor.system.thread_names import thread_prefix
+from zactor.system.threads import thread_pool
 from zactor.world import Call, CallCancelled, Given, InThread, Iterate, Threads, as_result
 
 Outcome: TypeAlias = tuple[Any, BaseException | None]
@@ -45,9 +46,9 @@ class LibraryCalls:
         self._complete = complete
         self._loop = asyncio.get_running_loop()
         self._futures: dict[int, asyncio.Future[Outcome]] = {}
-        self._pools: weakref.WeakKeyDictionary[Threads, ThreadPoolExecutor] = weakref.WeakKeyDictionary()
+        self._pools: weakref.WeakKeyDictionary[Threads, Executor] = weakref.WeakKeyDictionary()
         # Not the loop's default pool: if actors filled that pool, libraries could not look up host names.
-        self._shared: ThreadPoolExecutor | None = None
+        self._shared: Executor | None = None
         self._iterations: dict[asyncio.Task[None], LiveIteration] = {}  # the generators that are still open
         self._interrupted: set[int] = set()  # tokens of interrupted calls that still run in a thread
         self._running: dict[int, Any] = {}  # the functions that shared threads run now, by token
@@ -141,13 +142,13 @@ class LibraryCalls:
             if pool is not None:
                 pool.shutdown(wait=False, cancel_futures=True)
 
-    def _pool(self, threads: Threads | None) -> ThreadPoolExecutor:
+    def _pool(self, threads: Threads | None) -> Executor:
         """Return an actor's own thread pool, or the shared pool for None. An actor's pool is freed with the actor."""
         if threads is None:
-            self._shared = self._shared or ThreadPoolExecutor(SHARED_THREADS, thread_name_prefix="in_thread")
+            self._shared = self._shared or thread_pool(SHARED_THREADS, "in_thread")
             return self._shared
         if threads not in self._pools:
-            self._pools[threads] = ThreadPoolExecutor(threads.count, thread_name_prefix=thread_prefix(threads.name))
+            self._pools[threads] = thread_pool(threads.count, thread_prefix(threads.name))
         return self._pools[threads]
 
     def _done(self, token: int, context: Context | None, future: asyncio.Future[Outcome]) -> None:
@@ -175,7 +176,7 @@ class LiveIteration:
     Libraries depend on that: a cancel scope of anyio belongs to its task, and a cursor of sqlite3 to its thread.
     """
 
-    def __init__(self, first: Iterate, pool: ThreadPoolExecutor | None, complete: Complete, context: Context) -> None:
+    def __init__(self, first: Iterate, pool: Executor | None, complete: Complete, context: Context) -> None:
         self._function = first.function
         self._values = first.values
         self._keywords = first.keywords
@@ -327,7 +328,7 @@ class LiveIteration:
         if not self._has_thread:
             self._has_thread = True
             self._context = copy_context()
-            self._pool = self._pool or ThreadPoolExecutor(1, thread_name_prefix="iterate")
+            self._pool = self._pool or thread_pool(1, "iterate")
         value, error = await self._loop.run_in_executor(self._pool, run)
         if error is not None:
             raise error

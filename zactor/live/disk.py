@@ -22,7 +22,6 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
-from threading import Thread
 from time import monotonic
 from typing import Any
 
@@ -31,6 +30,7 @@ from zactor.live.calls import Complete, Outcome
 from zactor.live.cow_snapshot import FolderSnapshot, forget_images
 from zactor.storage.atomic import make_folders, sync
 from zactor.system.files import FINDER_FILE, NO_WAIT, read_at, sync_data
+from zactor.system.threads import start_thread, unpatched
 from zactor.world import (
     Append,
     DiskOperation,
@@ -108,9 +108,9 @@ class LiveDisk:
         self._knows_cache = bool(NO_WAIT)
         self._reads_wary_until_s = 0.0
         # No executor: its futures and locks cost a sync more than twice as much as a bare queue.
-        self._jobs: SimpleQueue[Job | None] = SimpleQueue()
+        self._jobs: SimpleQueue[Job | None] = unpatched("queue", "SimpleQueue")()
         self._in_flight = 0
-        self._threads: list[Thread] = []
+        self._threads: list[Callable[[], object]] = []  # for each thread, the function that waits for its end
         self._image = 0  # the number of the present snapshot, or 0
         self._held: asyncio.TimerHandle | None = None  # a timer while the disk is paused for a snapshot
         self._unsettled: set[LiveFolder] = set()  # folders with operations in flight at the moment of the snapshot
@@ -257,9 +257,7 @@ class LiveDisk:
         self._in_flight += 1
         if len(self._threads) < min(self._in_flight, THREADS):
             # `close` joins the thread. It is a daemon, since nobody calls `close` after `sys.exit` in a handler.
-            thread = Thread(target=self._work, name=f"disk-{len(self._threads)}", daemon=True)
-            self._threads.append(thread)
-            thread.start()
+            self._threads.append(start_thread(self._work, f"disk-{len(self._threads)}"))
         self._jobs.put(job)
 
     def _work(self) -> None:
@@ -343,8 +341,8 @@ class LiveDisk:
         self._closed = True
         for _ in self._threads:
             self._jobs.put(None)
-        for thread in self._threads:
-            thread.join()
+        for join in self._threads:
+            join()
         for folder in self._folders.values():
             for _, operation in folder.queue:
                 _attempt(folder, operation, partial(folder.perform, operation))

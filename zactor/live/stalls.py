@@ -6,7 +6,6 @@ host. The thread is also a witness: if it ran while the loop stood still, the pr
 
 from __future__ import annotations
 
-import _thread
 import signal
 import time
 from collections import deque
@@ -20,6 +19,7 @@ from zactor.live.speakers import Speaker
 from zactor.live.watchdog import calls_of_thread
 from zactor.message import format_id
 from zactor.system.held_gil import GilCounter
+from zactor.system.threads import unpatched
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
@@ -62,7 +62,8 @@ class StallWatch:
         self._still_s = MEMBER_STILL_S if has_member else STILL_S
         world.hooks.on_late_timer = lambda late_ns: self._note_late(late_ns / 1e9)
         world.hooks.on_slow_turn = self._note_slow
-        _thread.start_new_thread(self._watch, ())  # users' code may wait for all threads that `threading` knows
+        # Users' code may wait for all threads that `threading` knows.
+        unpatched("_thread", "start_new_thread")(self._watch, ())
 
     def beat(self) -> None:
         """Note that the loop runs."""
@@ -133,7 +134,7 @@ class StallWatch:
                 missed_s = self._due_s
                 if looks.bit_count() == 1:  # ever more rarely, since the stack of a computation always changes
                     self._log_stack(now_s - missed_s)
-            time.sleep(WAKE_S)
+            unpatched("time", "sleep")(WAKE_S)
 
     def _log_stack(self, late_s: float) -> None:
         world = self._world

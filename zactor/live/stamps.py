@@ -13,6 +13,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Literal
@@ -26,6 +27,7 @@ from zactor.storage.durable_states import durable_states
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import STATE_NOTE, durable_folder
 from zactor.system.files import FINDER_FILE, sync_data, sync_file
+from zactor.system.threads import start_thread
 from zactor.topology.model import Instance
 from zactor.topology.statekinds import state_kind
 
@@ -260,7 +262,7 @@ class Stamps:
         finally:
             self._lock.release()
         if changed:
-            threading.Thread(target=self._renew, args=(changed,), name="stamps", daemon=True).start()
+            start_thread(partial(self._renew, changed), "stamps")
         return ""
 
     def _renew(self, folders: list[str]) -> None:

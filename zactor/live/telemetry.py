@@ -17,7 +17,6 @@ import importlib.metadata
 import inspect
 import os
 import sys
-import threading
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -27,6 +26,7 @@ from zactor.live import speakers
 from zactor.plugins import registry
 from zactor.plugins.libraries import LIBRARIES, install_command, installed_version, installer, require_libraries
 from zactor.plugins.loaded_code import note_package
+from zactor.system.threads import start_thread
 from zactor.tracing.variables import EXPORTERS, SETUP, are_spans_off, asking_variable, exporter_names
 
 if TYPE_CHECKING:
@@ -182,7 +182,7 @@ async def flush(world: LiveWorld, export: SpanExport | str) -> None:
         with contextlib.suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(flushed.set)
 
-    threading.Thread(target=work, name="last spans", daemon=True).start()
+    start_thread(work, "last spans")
     try:
         await asyncio.wait_for(flushed.wait(), FLUSH_S)
     except TimeoutError:

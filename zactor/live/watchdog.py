@@ -25,6 +25,7 @@ from zactor.live.net.sockets import Sockets
 from zactor.live.speakers import Speaker
 from zactor.system.direct_selector import DirectSelector
 from zactor.system.stacks import StackCall, users_calls
+from zactor.system.threads import start_thread
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
@@ -113,7 +114,7 @@ class LoopWatchdog:
         self._world = world
         self._kernel = world.kernel
         self._curve = curve
-        self._thread: threading.Thread | None = None
+        self._has_thread = False
         self._closing = threading.Event()
         self._is_asked = False  # the loop has not run the last callback yet
         self._waiting: _QueuedActor | None = None
@@ -124,9 +125,9 @@ class LoopWatchdog:
 
     def start(self) -> None:
         """Start the thread, unless it runs."""
-        if self._thread is None:
-            self._thread = threading.Thread(target=self._watch, name="watchdog", daemon=True)
-            self._thread.start()
+        if not self._has_thread:
+            self._has_thread = True
+            start_thread(self._watch, "watchdog")
 
     def close(self) -> None:
         """Stop watching. The thread ends by itself."""
