@@ -70,7 +70,17 @@ def stopwatch(clock=time.monotonic):
     start = clock()
     return lambda: clock() - start
 
+class WallStopwatch(Stopwatch):
+    clock = time.time
+
+    def by_default(self, clock=time.time):
+        return clock() - self.start
+
+def is_after(reading, clock=time.monotonic):
+    return 0 < clock() - reading < 1e-5
+
 GLOBAL_OBJECT = Stopwatch()
+GLOBAL_WALL_OBJECT = WallStopwatch()
 NESTED_OBJECTS = {"free": [Stopwatch()]}
 GLOBAL_CLOSURE = stopwatch()
 """
@@ -208,6 +218,47 @@ def test_the_time_of_an_object_that_an_import_has_made_does_not_jump_back(write)
         assert stamps.GLOBAL_CLOSURE() > 0
         assert 0 < stamps.Stopwatch()() < 1e-5
         assert 0 < stamps.stopwatch()() < 1e-5
+
+
+@pytest.mark.parametrize("name", ["GLOBAL_OBJECT", "GLOBAL_WALL_OBJECT"])
+def test_a_global_object_keeps_the_real_clock_of_its_class(write, name):
+    import stamps
+
+    watch = getattr(stamps, name)
+    with guarded(now_ns=lambda: 60 * 10**9):
+        in_first_run = watch()
+    with guarded():
+        in_second_run = watch()
+
+    assert 0 < in_first_run <= in_second_run <= watch()
+
+
+@pytest.mark.parametrize("read", ["by_default", "directly"])
+def test_the_time_of_a_global_object_with_two_clocks_goes_on_in_later_runs(write, read):
+    import stamps
+
+    watch = stamps.GLOBAL_OBJECT
+    times = []
+    for now_ns in (60 * 10**9, 0, 5 * 10**9):
+        with guarded(now_ns=lambda now_ns=now_ns: now_ns):
+            times += [watch(), getattr(watch, read)(), watch()]
+            assert stamps.is_after(stamps.Stopwatch().start)
+
+    assert times == sorted(times)
+    assert times[-1] - times[1] == pytest.approx(5, abs=0.01)
+
+
+def test_the_time_of_an_object_that_only_tests_use_does_not_jump_back(write):
+    import stamps
+
+    times = []
+    for seconds in (60, 1):
+        with Simulated(1) as stage:
+            stage.run(seconds)
+            times.append(stamps.NESTED_OBJECTS["free"][0]())
+            assert stamps.GLOBAL_WALL_OBJECT.by_default() > 0
+
+    assert times == sorted(times)
 
 
 @pytest.mark.parametrize("read", ["__call__", "by_default", "directly"])

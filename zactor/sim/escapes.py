@@ -11,6 +11,7 @@ A *stored clock* is a function of `time` in a default argument or an attribute o
 import, in the test and in an actor. So the test gets its virtual time, too, and a monotonic one starts above any real
 uptime. A package may compare a stored clock with a direct call, so its direct calls show the same time. All other
 monotonic clocks start at 0, since programs compare them with `self.now_ns()`, and the runs of seeds depend on them.
+`lasting_objects.py` has the exceptions for objects that outlive a run.
 
 `datetime.now` is replaced within its class. A substitute for the class `datetime` would break pydantic, and every
 other library that recognises types by identity.
@@ -44,6 +45,7 @@ from zactor.errors import ZactorError
 from zactor.introspection.heap import mapping_behind
 from zactor.kernel.events import step_owner
 from zactor.sim.heap import WALL_NS
+from zactor.sim.lasting_objects import LastingObjects, self_in
 from zactor.sim.package_world import READ_NS, SPIN_READINGS, PackageWorld, running_cell
 from zactor.sim.spinning import SPIN_WARNINGS
 from zactor.sim.stored_functions import StoredFunction, stored_in
@@ -123,6 +125,8 @@ class _Watch(PackageWorld):
 
 
 _watches: list[_Watch] = []
+
+_lasting = LastingObjects()
 
 _WALL_CLOCKS = (time.CLOCK_REALTIME, *((5, 8, 11) if hasattr(time, "CLOCK_TAI") else ()))
 """The ids of the clocks that count from 1970. Linux also has a coarse one, one for alarms, and TAI."""
@@ -216,6 +220,7 @@ def guarded(
         yield watch.escapes
     finally:
         _watches.remove(watch)
+        _lasting.simulated_ns += watch.last_ns + watch.test_slept_ns
         if not _watches:
             _install(is_guarded=False)
 
@@ -277,6 +282,10 @@ class _Guard:
         self._is_stored = is_stored
 
     def __get__(self, owner: object, _kind: type | None = None) -> Any:
+        if self._is_stored and id(owner) in _lasting.of_imports and self._name not in _RARE_CLOCKS:
+            # The simulated wall clock is behind the time that the import has read.
+            is_simulated = _lasting.is_followed(owner) and not _IS_WALL.get(id(self))
+            return self if is_simulated else self._original
         is_method = isinstance(self._original, FunctionType | ClassMethodDescriptorType)
         return MethodType(self, owner) if is_method and owner is not None else self
 
@@ -329,19 +338,31 @@ class _Guard:
         if not (self._is_stored or is_wall in _clocks_of_package(_package_of(frame))):
             return None
         caller = _caller_of(frame)
+        owner = self_in(frame)
+        is_global = id(owner) in _lasting.of_imports
         if watch.is_on():
             is_virtual = self._is_virtual_for(caller)
+            must_follow = is_global and not is_wall and _has_monotonic_clock(type(owner))
         else:
-            is_virtual = watch.has_clock and bool(caller.place) and (self._is_stored or _is_installed(file))
+            is_shared = self._is_stored or _is_installed(file)
+            is_virtual = watch.has_clock and bool(caller.place) and is_shared and not (is_global and is_wall)
+            must_follow = True
         if not is_virtual:
             return None
+        if must_follow:
+            _lasting.follow(owner)
         self._original(*values)  # raises for a clock that does not exist
         step_ns = _FLOAT_STEP_NS if self._is_stored or self._name in _RARE_CLOCKS else READ_NS
+        ahead_ns = watch.test_slept_ns + _lasting.ahead_ns(owner)
         if is_wall:
-            reading_ns = WALL_NS + watch.monotonic_ns(step_ns, watch.test_slept_ns)
+            reading_ns = WALL_NS + watch.monotonic_ns(step_ns, ahead_ns)
         else:
-            reading_ns = watch.monotonic_ns(step_ns, watch.test_slept_ns + UPTIME_NS)
+            reading_ns = watch.monotonic_ns(step_ns, ahead_ns + UPTIME_NS)
         return reading_ns if self._name.endswith("_ns") else reading_ns / 1e9
+
+
+def _has_monotonic_clock(kind: type) -> bool:
+    return any(_IS_WALL.get(id(value)) is False for each in kind.__mro__ for value in vars(each).values())
 
 
 def _package_of(frame: FrameType) -> str:
@@ -501,7 +522,7 @@ def _guard_aliases(title: str, module: object, *, is_guarded: bool) -> None:
 def _clocks_stored_in(title: str, module: object) -> list[StoredFunction]:
     """Return the stored clocks of a module. A `sleep` beside them is replaced, too, or a wait would never end."""
     if title not in _stored_clocks or _stored_clocks[title][0] is not module:
-        found = list(stored_in(vars(module), _STORED_GUARDS))
+        found = list(stored_in(vars(module), _STORED_GUARDS, _lasting.of_imports))
         _stored_clocks[title] = module, found if any(each.function.__name__ != "sleep" for each in found) else []
     return _stored_clocks[title][1]
 
@@ -513,5 +534,5 @@ def _clocks_of_package(package: str) -> frozenset[bool]:
     The first answer stays, since the time of a package must not jump when one more of its modules is imported.
     """
     modules = (module for title, module in sys.modules.copy().items() if title.partition(".")[0] == package)
-    places = (each for module in modules for each in stored_in(getattr(module, "__dict__", {}), _IS_WALL))
+    places = (each for module in modules for each in stored_in(getattr(module, "__dict__", {}), _IS_WALL, {}))
     return frozenset(_IS_WALL[id(each.function)] for each in places)

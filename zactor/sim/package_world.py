@@ -43,7 +43,7 @@ class PackageWorld:
         self._now_ns = now_ns
         self._on_spin = on_spin
         self._gain_ns = 0
-        self._last_ns = 0
+        self.last_ns = 0
         self._reader: object = None  # stands for the handler that has made the last `_count` readings
         self._count = 0
 
@@ -61,11 +61,11 @@ class PackageWorld:
         if self._count == SPIN_READINGS:
             self._on_spin()
         shown_ns = now_ns + self._gain_ns
-        self._last_ns = max(self._last_ns, shown_ns) + step_ns
-        if self._last_ns >= shown_ns + READ_NS or self._count * step_ns >= READ_NS:
+        self.last_ns = max(self.last_ns, shown_ns) + step_ns
+        if self.last_ns >= shown_ns + READ_NS or self._count * step_ns >= READ_NS:
             self._gain_ns += READ_NS
-            self._last_ns = shown_ns + READ_NS
-        return int(_tapped(cell, "clock", self._last_ns + ahead_ns))
+            self.last_ns = shown_ns + READ_NS
+        return int(_tapped(cell, "clock", self.last_ns + ahead_ns))
 
     def advance(self, seconds: float) -> None:
         """Set the clock forward, in place of a sleep."""

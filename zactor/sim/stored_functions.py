@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from contextlib import suppress
 from functools import cache, partial
 from types import FunctionType
@@ -25,8 +25,13 @@ class StoredFunction(NamedTuple):
                 self.write(new)
 
 
-def stored_in(names: Mapping[str, Any], wanted: Mapping[int, object]) -> Iterator[StoredFunction]:
-    """Yield the places of the functions whose ids are `wanted`, in a module with these globals."""
+def stored_in(
+    names: Mapping[str, Any], wanted: Mapping[int, object], objects: MutableMapping[int, object]
+) -> Iterator[StoredFunction]:
+    """Yield the places of the functions whose ids are `wanted`, in a module with these globals.
+
+    The objects that the module has made are entered into `objects` by their ids, if they allow weak references.
+    """
     waiting = list(names.values())
     seen: set[int] = set()
     while waiting:
@@ -44,7 +49,10 @@ def stored_in(names: Mapping[str, Any], wanted: Mapping[int, object]) -> Iterato
             seen.add(id(each))
             if each.__defaults__ or each.__kwdefaults__ or each.__closure__:
                 yield from _in_function(each, wanted, waiting)
-        elif issubclass(kind, type) and vars(each).get("__module__") == names.get("__name__"):
+        elif not issubclass(kind, type):
+            if kind.__weakrefoffset__ and kind.__module__ != "builtins":
+                objects[id(each)] = each
+        elif vars(each).get("__module__") == names.get("__name__"):
             seen.add(id(each))
             for name, value in list(vars(each).items()):
                 function = value.__func__ if type(value) is staticmethod else value
