@@ -111,6 +111,7 @@ class OwnedKernel(RuntimeKernel, Driven, Protocol):
     armed: bool
     handled: int
     shipped: int
+    disk_failure: BaseException | None
 
     def discard(self) -> None: ...
 
