@@ -32,6 +32,8 @@ class OwnerHooks:
     # --- news
     on_state: Callable[[str, str, str], None] = lambda _node, _state, _because: None
     """A node is "ready", "restarting" or "stopped". With "failed", the whole process has to end."""
+    on_disk_failure: Callable[[], None] = lambda: None
+    """The disk has failed, so no handler or hook begins any more, and no node stops. "failed" follows."""
     on_losses: Callable[[dict[str, int], dict[str, int]], None] | None = None
     """The log has all dead letters (by reason) and lost messages (by process). Such an owner flushes the ledger."""
     on_unsent_tell: Callable[[str, int], None] | None = None

@@ -111,7 +111,6 @@ class OwnedKernel(RuntimeKernel, Driven, Protocol):
     armed: bool
     handled: int
     shipped: int
-    disk_failure: BaseException | None
 
     def discard(self) -> None: ...
 

@@ -123,6 +123,7 @@ class NodeProcess:
         self._stalls: StallWatch | None = None
         self.world.hooks.masked = masking.masked_text
         self.world.hooks.on_state = self._observe
+        self.world.hooks.on_disk_failure = self._all_stopped.set  # a stop would else wait in vain
         telemetry.connect(self.world, self._export)
         self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
         if assignment.image:
@@ -146,7 +147,7 @@ class NodeProcess:
         assert self._running == self._instances.keys() & self.world.kernel.cells.keys(), "a node runs until it stops"
         assert self._degraded.keys() | self._beginning.keys() <= self._running, "a stopped node is not ready"
         assert self._beginning.keys().isdisjoint(self._degraded), "a node is reported ready after its shards begin"
-        if self._instances and self.world.kernel.disk_failure is None:
+        if self._instances and self.failure is None:
             assert self._all_stopped.is_set() == (not self._running), "a stop waits exactly until no node runs"
         assert self.failure is None or self._ended.is_set(), "a failure ends the process"
         assert self._ended.is_set() or not self._last_report, "only the report of the last node is held back"
@@ -265,8 +266,6 @@ class NodeProcess:
         if state == "failed":
             self.failure = because
             self._ended.set()
-            if self.world.kernel.disk_failure is not None:  # no `on_stop` runs any more, so a stop must not wait
-                self._all_stopped.set()
         if node not in self._instances:
             return
         sharding = self._instances[node].sharding

@@ -543,7 +543,7 @@ class Lifecycle:
             return
         if isinstance(error, DiskFailed):
             if self._kernel.disk_failure is None and self._kernel.surroundings.halts(cell):  # the actor's own error
-                self._kernel.disk_failure = error
+                self.refuse_turns(error)
                 cell.state = "stopping"
                 cell.held = True
             self.end(cell, f"{cell.name}: the disk failed: {error}")
@@ -674,6 +674,11 @@ class Lifecycle:
             self.boot(cell)
         except FAILURES as error:  # a setting that its `__init__` refuses now
             self.failed(cell, NOTHING, error, "on_start")
+
+    def refuse_turns(self, error: BaseException) -> None:
+        """Let no further handler of this process begin, since the disk has failed. The caller then calls `end`."""
+        self._kernel.disk_failure = error
+        self._kernel.hooks.on_disk_failure()
 
     def end(self, cell: Cell | None, because: str) -> None:
         """Have this process end as failed, so that the launcher takes over. `cell` is the actor to blame, if any."""

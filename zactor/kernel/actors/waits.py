@@ -497,7 +497,7 @@ class Waits:
         cell = wait.cell
         self._kernel.settle(wait, value, error)
         if isinstance(error, DiskFailed):
-            self._kernel.disk_failure = error
+            self._kernel.life.refuse_turns(error)
             self._kernel.life.end(cell, f"{cell.name}: the disk failed: {error}")
 
     def _synced(self, sync: _RunningSync, error: BaseException | None) -> None:
@@ -513,7 +513,7 @@ class Waits:
                 cell.inputs.append((None, sync.write_id, error))  # without a `Wait`, the turn calls `tasks.synced`
                 self._kernel.schedule(cell)
         if error is not None:
-            self._kernel.disk_failure = error
+            self._kernel.life.refuse_turns(error)
             self._kernel.life.end(cell, f"{cell.name}: a sync failed: {error}")
         elif disk.wanted:
             self.commits.append(cell)
