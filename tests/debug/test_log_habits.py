@@ -268,6 +268,28 @@ def test_a_name_that_is_moved_to_message_leaves_that_field_and_its_redaction(vir
     assert not virtual.logged("log_fields_removed")
 
 
+@pytest.mark.parametrize("error", [ValueError, structlog.DropEvent])
+def test_a_processor_that_moves_only_known_names_loses_no_event(virtual, error):
+    def moved_if_known(logger, level, fields):
+        if fields["event"] not in ("mailed", "handler_failed"):
+            raise error
+        return moved(logger, level, fields)
+
+    configure([moved_if_known, RENDER])
+
+    mailed, failure = served(virtual)
+
+    assert (mailed["to"], mailed["message"], failure["error"]) == ("hunter2", "[redacted]", "desk: KeyError: 'hunter2'")
+
+
+def test_a_field_that_takes_the_place_of_the_name_is_kept(virtual):
+    configure([structlog.processors.EventRenamer("message", replace_by="to"), RENDER])
+
+    mailed, _ = served(virtual)
+
+    assert (mailed["message"], mailed["event_"]) == ("pin hunter2", "hunter2")
+
+
 def test_a_message_that_a_processor_has_removed_does_not_come_back(virtual):
     configure([lambda _logger, _level, fields: {"event": fields["event"]}, RENAME, RENDER])
 

@@ -32,11 +32,9 @@ from weakref import WeakSet
 from zactor.debug.capture import listeners
 from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
 from zactor.debug.capture.listeners import Write
-from zactor.debug.capture.moved_names import NAME_KEYS, FieldKeeper, Processor
+from zactor.debug.capture.moved_names import NAME_KEYS, WITHHELD, FieldKeeper, Processor
 from zactor.kernel import events
 from zactor.values.event_names import BY_USER, renamed
-
-WITHHELD = "[redacted]"
 
 _WORD = re.compile(r"[^\W_]+")
 _PART_LENGTH_MIN = 4
@@ -298,7 +296,7 @@ def processed(
     skipped = (*_unwanted, _structlog.stdlib.filter_by_level) if at_any_level else _unwanted
     processors = [each for each in config["processors"] if each not in skipped]
     found = fields | {"event": event}
-    keeper = None if NAME_KEYS.isdisjoint(fields) else FieldKeeper(NAME_KEYS.intersection(fields))
+    keeper = None if NAME_KEYS.isdisjoint(fields) else FieldKeeper(NAME_KEYS.intersection(fields), _structlog.DropEvent)
     steps = processors[:-1] + [functools.partial(_finished, last) for last in processors[-1:]]
     try:
         try:

@@ -12,6 +12,7 @@ from contextvars import Context, copy_context
 
 from zactor.debug.capture import chains
 from zactor.debug.capture.fields import Fields
+from zactor.debug.capture.moved_names import WITHHELD
 from zactor.errors import raised_class
 
 _KEPT = ("where", "key", "batch_size", "batch_ids")
@@ -22,7 +23,7 @@ def processed_failure(node: str, fields: Fields) -> Fields:
     variables = _handler_variables()
     _, found = variables.run(chains.processed, "error", node, "handler_failed", fields, at_any_level=True) or ("", {})
     texts = [name for name, value in fields.items() if isinstance(value, str) and name not in _KEPT]
-    own = fields | {name: str(found.get(name, chains.WITHHELD)) for name in texts}
+    own = fields | {name: str(found.get(name, WITHHELD)) for name in texts}
     kind = raised_class(fields["error"])
     if raised_class(own["error"]) != kind:
         own["error"] = f"{node}: {kind}: {own['error']}"

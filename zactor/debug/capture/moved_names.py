@@ -15,6 +15,8 @@ from zactor.debug.capture.fields import Fields
 
 Processor = Callable[[Any, str, Fields], Any]
 
+WITHHELD = "[redacted]"
+
 NAME_KEYS = frozenset(("message", "msg"))
 """The keys to which processors move the name of an event."""
 
@@ -22,8 +24,9 @@ NAME_KEYS = frozenset(("message", "msg"))
 class FieldKeeper:
     """Runs the processors for one event, and keeps them from overwriting the fields `keys` with the event's name."""
 
-    def __init__(self, keys: frozenset[str]) -> None:
+    def __init__(self, keys: frozenset[str], drop_event: type[BaseException]) -> None:
         self.keys = keys
+        self._drop_event = drop_event  # structlog's `DropEvent`
         self._name: object = None
 
     def run(self, processor: Processor, logger: Any, method: str, fields: Fields) -> Any:
@@ -35,7 +38,12 @@ class FieldKeeper:
             if key in before and _is_same(after.get(key), self._name) and not _is_same(before[key], self._name):
                 value = before[key]
                 if "event" in before:  # the processor may also redact the text that it moves
-                    value = processor(logger, method, before | {"event": value}).get(key)
+                    try:
+                        value = processor(logger, method, before | {"event": value})[key]
+                    except (Exception, self._drop_event):  # it may take only texts, or only names that it knows
+                        value = WITHHELD
+                if "event" in after and not _is_same(after["event"], self._name):  # as by `replace_by`
+                    after = after | {"event_": after["event"]}
                 return after | {key: value, "event": self._name}
         return after
 
