@@ -95,6 +95,13 @@ def test_the_environment_overrides_in_the_same_way_and_gets_the_digits(
     assert ["quote it" in each for each in topology.notices] == [True]
 
 
+@pytest.mark.parametrize(("written", "text"), [("True", "true"), ("0x10", "16"), ("1.10", "1.10")])
+def test_other_words_reach_the_environment_by_their_value(folder: Path, written: str, text: str) -> None:
+    topology = load(folder, shop("release: x", "vars: {v: x}\nenv: {V: '${v}'}"), f"v={written}")
+
+    assert topology.env.values == {"V": text}
+
+
 def test_a_number_in_the_file_is_still_refused_for_a_text(folder: Path) -> None:
     with pytest.raises(TopologyError, match="release"):
         load(folder, shop("release: 007"))

@@ -92,7 +92,7 @@ class EnvReader:
         """Return a value as a text. A number keeps its digits: `007`, `1.10`."""
         if isinstance(tree.value, str):
             return tree.value
-        if tree.written is not None:
+        if tree.written is not None and tree.written.isdecimal():  # programs rely on `true` for the override `True`
             return tree.written
         found = _PLAIN.match(self._report.line(tree.at), tree.at.column - 1)
         if found is not None and scalar(found[0], self._report, tree.at).value == tree.value:
