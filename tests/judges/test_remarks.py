@@ -124,6 +124,12 @@ def test_another_violation_does_not_name_the_initial_value(judge, history):
     assert (code, "--initial" in said) == (3, False)
 
 
+@pytest.mark.parametrize("level", ["linearizable", "session"])
+@pytest.mark.parametrize(("initial", "code"), [("", 0), ('""', 0), ("a", 3)])
+def test_the_keys_of_jepsen_may_begin_as_the_empty_text(judge, level, initial, code):
+    assert judge(edn('get [7 nil] > [7 ""]'), "--level", level, "--initial", initial)[0] == code
+
+
 def test_an_initial_value_does_not_come_back_or_reach_the_next_command(judge):
     assert judge(edn("write 1; read > 0"), "--initial", "0")[0] == 3
     assert judge(edn("read > nil"), "--initial", "0")[0] == 3

@@ -62,6 +62,12 @@ def translated(history: HistoryFile, model: str | None) -> HistoryFile:
     return replace(history, model=name, operations=operations)
 
 
+def translated_initial(history: HistoryFile, value: Any) -> Any:
+    """Return an initial value for a history, in which `translated` may have turned each empty text into null."""
+    is_translated = history.lines is not None and history.model == "kv"
+    return None if value == "" and is_translated and any(each.call.key for each in history.operations) else value
+
+
 def _with_keys(operations: list[Operation]) -> list[Operation]:
     """Take the keys out of the values, if these are the pairs `[key value]` of `jepsen.independent`."""
     if not any(_shows_key(each.call) for each in operations):

@@ -17,7 +17,7 @@ from zactor.cli.common import FAILED, OK, STANDARD, USAGE, VIOLATION, JsonOption
 from zactor.errors import UserError
 from zactor.judges.history import HistoryFile, Operation, WrongOperation, frozen, read
 from zactor.judges.jepsen import is_jepsen, read_jepsen
-from zactor.judges.jepsen_workloads import for_convergence, refuse_weak_counter, translated
+from zactor.judges.jepsen_workloads import for_convergence, refuse_weak_counter, translated, translated_initial
 from zactor.judges.judge import BOUNDED, MODEL_NAMES, NAMES, holds_for_prefixes, judge_named, model_named
 from zactor.judges.linearizability import STEPS_EACH, STEPS_MAX
 from zactor.judges.models import Model
@@ -87,9 +87,8 @@ def judge(
     The history may also be one of Jepsen or Maelstrom, in EDN or JSON. For the model list-append, the level
     linearizable means strict-serializable.
     """
-    first_value = None if initial is None else _value_of(initial)
     with quietly():
-        judge_it = judge_named(level, steps, Path.cwd(), first_value)
+        judge_it = judge_named(level, steps, Path.cwd())
     with uncollected():  # a long history has millions of objects, and none of them is garbage
         recorded = _read(file)
     if recorded.damage is not None and not holds_for_prefixes(level):
@@ -103,7 +102,9 @@ def judge(
         with quietly():
             found = model_named(name, Path.cwd()) if name else None
         if initial is not None:
+            first_value = translated_initial(recorded, _value_of(initial))
             found = _beginning_with(first_value, found, name, level)
+            judge_it = judge_named(level, steps, Path.cwd(), first_value)
         verdict = judge_it(recorded.operations, found)
         source = context.get_parameter_source("level")
         if recorded.lines is not None and model is None and source is not None and source.name == "DEFAULT":
