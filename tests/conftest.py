@@ -26,6 +26,7 @@ from tests.support.choosing import COSTLY, KUBERNETES, QUICK, UNPINNED, Part, ga
 from tests.support.costs import Costs
 from zactor.live import masking
 from zactor.live.process import COLLECT_AFTER, calm_collector
+from zactor.sim import shared_variables
 from zactor.system.support import IS_LINUX
 
 gc.set_threshold(COLLECT_AFTER, 20, 100)  # already while tests are imported: see `pytest_collection_finish`
@@ -243,6 +244,15 @@ def secrets_of_this_file_only() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         for name in ("_of_settings", "_revealed", "_forms"):
             patch.setattr(masking, name, getattr(masking, name).copy())
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def no_notice_of_our_own_variables() -> Iterator[None]:
+    """`zactor sim` names the variables that change in a user's files, and in this process our tools are such files."""
+    is_users = shared_variables._is_users
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(shared_variables, "_is_users", lambda file: is_users(file) and "/tests/support/" not in file)
         yield
 
 

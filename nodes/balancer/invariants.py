@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from zactor.actor import Actor
+from zactor.judges.subjects import about
 
 from .actor import Broker
 from .core import Balancer
@@ -18,6 +19,7 @@ OUTLIVED_S = 10
 """The time after which a cancellation or the loss of a caller must have reached a worker, whatever is slow."""
 
 
+@about(DemoWorker)
 class OrdersBeginOnce:
     """An order, which must not be done twice, is begun at most once by all workers, restarts included."""
 
@@ -42,6 +44,7 @@ class OrdersBeginOnce:
         return None
 
 
+@about(Broker)
 class RequestsAddUp:
     """Each admitted request has ended exactly once, or is still in the balancer. No ended request waits in a queue."""
 
@@ -86,6 +89,7 @@ class RequestsAddUp:
         return f"waits for {min(gone)}, which has no answers to read" if gone else None
 
 
+@about(Broker)
 class JobsAddUp:
     """Each accepted job is done, is a dead letter, or is still in the balancer. No job is shed for its age."""
 
@@ -119,6 +123,7 @@ def _open_at_workers(service: Balancer) -> list[Request]:
     return [each for worker in service.pool.holders() for each, _ in worker.held.values() if not each.has_ended]
 
 
+@about(Broker)
 class PlacesAreKept:
     """No worker holds more requests of a handler than it has places. A drained or removed worker gets no request."""
 
@@ -168,6 +173,7 @@ class PlacesAreKept:
         return None if before is None or held <= before else "got a request while it was draining"
 
 
+@about(Broker)
 class SlipsAreHarmless:
     """A worker holds no request while its weight is 0, or between a confirmed drain and the logged end of that drain.
 
@@ -209,6 +215,7 @@ class SlipsAreHarmless:
         return None
 
 
+@about(DemoWorker)
 class HandlersEndWithCallers:
     """No handler outlives its caller. Callers cancel each `Hold` within a second, and a dead caller is soon noticed."""
 
@@ -222,6 +229,7 @@ class HandlersEndWithCallers:
         return None
 
 
+@about(Broker, DemoWorker)
 def pool_is_at_rest(actors: Mapping[str, Actor]) -> str | None:
     """Return the violation if, at the end of a trial, a request is left or a running worker is not in use."""
     for name, actor in actors.items():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from zactor.account.plugin_bugs import note_bug
 from zactor.errors import ActorFailed
 from zactor.message import Message
 
@@ -33,6 +34,7 @@ class PolicyBugs:
 
     def report(self, method: str, error: ActorFailed) -> None:
         """Log a bug in a method of the policy, and begin or extend the early warning."""
+        note_bug(self._broker, method, error.__cause__ or TypeError(str(error)))  # or it has returned the wrong thing
         if not self.recent:
             self._broker.after(WARNED_NS / 1e9, PolicyBugIsOld())
         self.recent = str(error)

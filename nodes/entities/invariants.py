@@ -16,6 +16,7 @@ from nodes.raft.core import Raft
 from nodes.raft.messages import EntryType, LogEntry
 from zactor.actor import Actor
 from zactor.errors import Corrupt
+from zactor.judges.subjects import about
 from zactor.replication.lineage import Lineage
 from zactor.stateful.durable.entries import IDEMPOTENT, PARKED
 from zactor.stateful.entities import rows
@@ -96,6 +97,7 @@ class _SeenCopy(NamedTuple):
     file: str | None
 
 
+@about(ShardCopy)
 class CopiesAreSafe(_ReadsRows):
     """Each node was founded once, and each shard has one leader in a term and one committed log. After each start,
     merge and received snapshot, a copy has the rows that follow from that log.
@@ -157,6 +159,7 @@ class _SleepWithoutLeader(NamedTuple):
     heard_ns: int  # the last heartbeat of the leader's process
 
 
+@about(ShardCopy)
 class SleepersNoticeLosses:
     """No follower sleeps on for longer than an election timeout when its leader is silent, or leads no more."""
 
@@ -184,6 +187,7 @@ class SleepersNoticeLosses:
         return None
 
 
+@about(ShardCopy)
 class CopiesAreAtRest(_ReadsRows):
     """The layout is reached, the copies of each shard have equal rows, and no message waits in an outbox."""
 
@@ -205,6 +209,7 @@ class CopiesAreAtRest(_ReadsRows):
         return None
 
 
+@about(ShardCopy)
 class EntitiesAreErased(_ReadsRows):
     """The shards of keyed nodes have only their own rows, and not many. It holds when all keys were erased."""
 
@@ -216,6 +221,7 @@ class EntitiesAreErased(_ReadsRows):
         return None
 
 
+@about(ShardCopy)
 class ErasedBytesAreGone:
     """No file of a keyed node has a row of an erased entity, or an answer that was kept for its idempotency keys.
 

@@ -9,9 +9,9 @@ ends, those changes may be lost, even if the same copy is elected again. So the 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 from zactor.message import Message
@@ -90,6 +90,11 @@ class LeaderStore:
         if no_space is not None:
             return FULL if copy.parts.disk_space.full_nodes == [copy.own_name] else str(no_space)
         return STALLED if copy.saving.pace.trouble(copy._cell.kernel.now_ns) == "stalled" else ""
+
+    def committed_rows(self, read_file: Callable[[Any, str], bytes]) -> Iterator[tuple[bytes, bytes]]:
+        """Yield all rows without the cache of blocks, whose content would change the course of a simulation."""
+        content = read_file(self._copy, self._table.file)
+        return self._table.rows(lambda offset, size: content[offset : offset + size])
 
     def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
         """Read the blocks that a `scan` has missed, and keep them until `release`."""

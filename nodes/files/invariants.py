@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from zactor.actor import Actor
+from zactor.judges.subjects import about
 
 from .chunkserver.actor import FileServer
 from .messages import BUCKETS, HOLE, PAGE_SIZE_MAX, chunk_id, inode_of
@@ -32,6 +33,7 @@ class _ServerState(msgspec.Struct, frozen=True):
     is_behind: bool = False
 
 
+@about(Metadata)
 class IsSound:
     """Checks, at every moment, that the namespace is consistent, and that each server has the chunks that it should.
 
@@ -115,6 +117,7 @@ class IsSound:
         return any(inode in given for given in self._former_inodes)
 
 
+@about(Metadata)
 class KeepsCopies:
     """Checks that each chunk of each file is on some server, while operators remove or replace whole folders.
 
@@ -302,6 +305,7 @@ def nothing_leaks(namespace: Namespace, files: StoredFiles | None = None) -> str
 
 
 # --- at rest
+@about(Metadata)
 def is_whole(actors: Actors) -> str | None:
     """Check, at rest, that each chunk has `copies` copies in as many zones as possible, and that no garbage is left."""
     metadata = _metadata(actors)

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from zactor.actor import Actor
+from zactor.judges.subjects import about
 from zactor.replication.judging import groups
 from zactor.replication.member import Member
 
 from .store import Store
 
 
+@about(Member)
 def leases_end(actors: Mapping[str, Actor]) -> str | None:
     """Return the violation if a store still has leases after all clients have stopped renewing them, or None.
 

@@ -9,12 +9,14 @@ from zactor.actor import Actor
 from zactor.clocks.clock import STEP_NS, Clock, Steering
 from zactor.context import clock_of
 from zactor.judges.history import Operation
+from zactor.judges.subjects import about
 from zactor.judges.verdict import Verdict
 
 from .client import NtpClient
 from .server import NtpServer
 
 
+@about(NtpClient)
 class NtpTruthInside:
     """Checks that each NTP client's bounds contain the true time, which is the time of a server without `offset`."""
 
@@ -40,6 +42,7 @@ class NtpTruthInside:
         return None
 
 
+@about(NtpClient, "ptp.clock")
 class StepsAreLogged:
     """Checks that no clock of NTP or PTP jumps without a log event, or by more than its node's `step_max`."""
 
@@ -76,6 +79,7 @@ class StepsAreLogged:
         return None
 
 
+@about(NtpClient, "ptp.clock")
 def synced_is_confirmed(actors: Mapping[str, Actor]) -> str | None:
     """Describe a clock of NTP or PTP that says `synced`, although the last answers of its sources contradict it."""
     for name, actor in actors.items():

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from zactor.actor import Actor
+from zactor.judges.subjects import about
 from zactor.replication.judging import EachLineage, groups, machine_trouble, members
 
 from .ballots import ZERO, Ballot
@@ -31,6 +32,7 @@ class _Look:
         self.applied = -1
 
 
+@about(PaxosMember)
 class PaxosIsSafe:
     """No two values are chosen for a slot, learners learn no other value, and state machines agree."""
 
@@ -112,6 +114,7 @@ class _Safety:
         return None
 
 
+@about(PaxosMember)
 def agree(actors: Actors) -> str | None:
     """All replicas of each group know the same slots to be chosen, have applied them, and have the same state."""
     found = [_agree(group) for group in groups(actors, PaxosMember)] or [_agree({})]

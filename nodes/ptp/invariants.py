@@ -7,11 +7,13 @@ from collections.abc import Mapping
 from zactor.actor import Actor
 from zactor.clocks.clock import Clock
 from zactor.context import clock_of
+from zactor.judges.subjects import about
 
 from .actor import PtpClock
 from .bmca import PRIMARY_CLASS_MAX
 
 
+@about(PtpClock)
 class PtpTruthInside:
     """Checks that the bounds of each steered clock contain the true time.
 
@@ -40,6 +42,7 @@ class PtpTruthInside:
         return None
 
 
+@about(PtpClock)
 def one_grandmaster(actors: Mapping[str, Actor]) -> str | None:
     """Describe the problem unless exactly one clock is master, and each other clock is its slave or may be passive."""
     clocks = {name: actor for name, actor in actors.items() if isinstance(actor, PtpClock)}

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 import msgspec
 
 from zactor.actor import Actor
+from zactor.judges.subjects import about
 from zactor.replication.judging import EachLineage, groups, machine_trouble, members
 
 from .actor import RaftPeer
@@ -47,6 +48,7 @@ class _SeenEntry(msgspec.Struct, frozen=True):
     by: str
 
 
+@about(RaftPeer)
 class RaftIsSafe:
     """Election safety, log matching, leader completeness and state-machine safety, throughout a simulation."""
 
@@ -154,6 +156,7 @@ class _Safety:
         return None
 
 
+@about(RaftPeer)
 def agree(actors: Actors) -> str | None:
     """All members of each group have the same committed log, have applied it, and have the same state."""
     found = [_agree(group) for group in groups(actors, RaftPeer)] or [_agree({})]

@@ -206,6 +206,15 @@ KEYS: dict[str, dict[str, Key]] = {
             "strict: true",
             "Your checks [hold in any run](simulation-rules.md#strict-trials), so each failure of a short run counts.",
         ),
+        "unexplained": Key(
+            "unexplained: fail",
+            "Whether an [unexplained trouble](simulation-rules.md#unexplained-troubles) fails its seed, or is only "
+            "reported.",
+        ),
+        "allow": Key(
+            "allow: [TimeoutError]",
+            "The [troubles that are meant](simulation-rules.md#allow-a-trouble), by exception, function or variable.",
+        ),
         "down": Key(
             "down: {store: 1}",
             "How many replicas of a node may be [down or recovering](simulation-rules.md#limit-the-crashes) at once.",

@@ -8,6 +8,7 @@ if TYPE_CHECKING:
     from zactor.judges.history import Call, History, Operation
     from zactor.judges.models import Counter, Model, Register
     from zactor.judges.search import NEVER, CallFacts, SearchItem
+    from zactor.judges.subjects import RunningActors, about
     from zactor.judges.transactions.workload import TransactionAborted, TransactionStep, TransactionWorkload
     from zactor.judges.verdict import Verdict
     from zactor.judges.workload import Workload
@@ -19,6 +20,7 @@ moved.lend_names(
         "zactor.judges.verdict": "Verdict",
         "zactor.judges.models": "Model Counter Register",
         "zactor.judges.search": "NEVER CallFacts SearchItem",
+        "zactor.judges.subjects": "RunningActors about",
         "zactor.judges.workload": "Workload",
         "zactor.judges.transactions.workload": "TransactionWorkload TransactionStep TransactionAborted",
     },
@@ -33,10 +35,12 @@ __all__ = [
     "Model",
     "Operation",
     "Register",
+    "RunningActors",
     "SearchItem",
     "TransactionAborted",
     "TransactionStep",
     "TransactionWorkload",
     "Verdict",
     "Workload",
+    "about",
 ]

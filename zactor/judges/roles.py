@@ -143,7 +143,7 @@ def _signs(function: Any) -> Iterator[tuple[Role, str]]:
         taken = _text(parameter.annotation)
         if re.match(r"(<class ')?([\w.]*\.)?(Sequence|[lL]ist|[tT]uple)\b", taken):
             yield "judge", "takes a sequence"
-        elif re.search(r"\b(Actors?|Mapping|[dD]ict)\b", taken):
+        elif re.search(r"\b((Running)?Actors?|Mapping|[dD]ict)\b", taken):
             yield "invariant", "takes actors"
         elif re.search(r"\bOperation\b", taken):
             yield "judge", "takes operations"
@@ -192,3 +192,5 @@ class _FakeActors(Mapping[str, Any]):
 
     def keys(self) -> Any:
         return self[""]
+
+    entities = property(keys)

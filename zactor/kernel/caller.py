@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from zactor.actor import Down
 from zactor.errors import ActorStopped, Failure
 from zactor.kernel.cell import Cell, Mail, Wait
-from zactor.kernel.hooks import InputPlace
+from zactor.kernel.hooks import InputPlace, Witness
 from zactor.message import Message, Ref, Stream
 
 if TYPE_CHECKING:
@@ -102,6 +102,11 @@ def report_unasked_failure(cell: Cell, actor: str, kind: type[BaseException], te
 def watch_unasked_failures(kernel: Kernel, watcher: Callable[[str, type[BaseException], str, str], None]) -> None:
     """Have `watcher` called with each such failure in a kernel."""
     kernel.hooks.on_unasked_failure = watcher
+
+
+def give_witness(kernel: Kernel, witness: Witness) -> None:
+    """Let a witness hear all that goes wrong in a kernel."""
+    kernel.hooks.witness = witness
 
 
 def watch_inputs(kernel: Kernel, watcher: Callable[[Cell, Mail, InputPlace], None]) -> None:

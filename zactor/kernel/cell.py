@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from zactor.kernel.actors.dispatcher import Dispatcher
     from zactor.kernel.addresses import Sharding
     from zactor.kernel.delivery.deferring import DeferredWork
+    from zactor.kernel.hooks import Witness
     from zactor.kernel.runtime import DurableRuntime
     from zactor.kernel.scheduler import Kernel
     from zactor.kernel.streaming.stream_reader import StreamInflow
@@ -534,6 +535,11 @@ class Cell:
         yield from self.mailbox
         if self.deferred is not None:
             yield from self.deferred
+
+    @property
+    def witness(self) -> Witness | None:
+        """The witness of the actor's process. Only a process of a trial or a test has one."""
+        return self.kernel.hooks.witness
 
     def busy(self) -> Task | None:
         """The suspended handler that keeps mail waiting."""

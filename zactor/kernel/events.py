@@ -79,11 +79,25 @@ def muted() -> Iterator[None]:
         is_muted.reset(token)
 
 
-def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, Any], is_own: bool = False) -> None:
-    """Stamp and write a log event. `is_own` is True for an event of `self.log`, and False for the kernel's events."""
+def log(
+    kernel: Kernel,
+    level: Level,
+    cell: Cell,
+    event: str,
+    fields: dict[str, Any],
+    is_own: bool = False,
+    raised: BaseException | None = None,
+) -> None:
+    """Stamp and write a log event. `is_own` is True for an event of `self.log`, and False for the kernel's events.
+
+    An event of the kernel may report an exception that has left the user's code: as `raised`, or in the field
+    `exc_info`. The witness gets that exception, with the text that the user's processors have left of it.
+    """
     if level == "debug" and not kernel.log_debug:
         return
     if "exc_info" in fields:
+        if not is_own:
+            raised = fields["exc_info"]
         fields = with_traceback(fields)
     if is_own and not OWN_FIELDS.isdisjoint(fields):
         fields = renamed(fields)
@@ -110,6 +124,10 @@ def log(kernel: Kernel, level: Level, cell: Cell, event: str, fields: dict[str, 
             fields = {"log_error": str(fields["log_error"]).partition("(")[0]}
     elif not is_own and event == "handler_failed" and outlet is not None and outlet.has_processors:
         fields = outlet.processed_failure(cell.name, fields)
+    if raised is not None and kernel.hooks.witness is not None:
+        actor = f"{cell.name.partition('/')[0]}:{fields['key']}" if cell.sharding and fields.get("key") else cell.name
+        text = fields["error"].partition(f"{type(raised).__name__}: ")[2] if event == "handler_failed" else ""
+        kernel.hooks.witness.raised(actor, fields.get("where") or event.removesuffix("_failed"), raised, text)
     if is_own and (not isinstance(event, str) or event in OWN_EVENTS):  # the log has the value of an enum as a text
         fields = fields | {BY_USER: True}
     if write is not None:  # a replay runs no thread, so the event of a thread is no output

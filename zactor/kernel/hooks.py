@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 
 from zactor.kernel.formats.reports import CodeReport
 
@@ -23,6 +23,25 @@ if TYPE_CHECKING:
 
 InputPlace: TypeAlias = Literal["command", "result", "timer", "message", "turn"]
 """The part of a turn that is over. "turn" is the whole turn, and may stand for its last message, too."""
+
+
+class Witness(Protocol):
+    """Hears all that goes wrong in a kernel, for the account of a trial or a test: see `zactor.account`."""
+
+    def raised(self, actor: str, where: str, error: BaseException, text: str = "") -> None:
+        """An exception has left an actor's code. `text` is the exception as the log has it, if that differs."""
+
+    def erred(self, actor: str, name: str, what: str, detail: str = "") -> None:
+        """An actor has made a mistake without an exception. `what` follows its name, and `name` allows the mistake."""
+
+    def undelivered(self, reason: str, message: str, sender: str, target: str, count: int, detail: str = "") -> None:
+        """So many messages have become dead letters."""
+
+    def created(self, actor: str) -> None:
+        """A node or a child exists from now on."""
+
+    def quit(self, node: str) -> None:
+        """A node has stopped, although nobody has told it to."""
 
 
 @dataclass(slots=True)
@@ -60,6 +79,7 @@ class OwnerHooks:
     """The actor that has its turn is about to run `on_turn_end`, or to commit."""
 
     # --- for a test
+    witness: Witness | None = None
     after_input: Callable[[Cell, Mail, InputPlace], None] | None = None
     """An actor has handled an input, which belongs to this mail."""
     is_halted: bool = False

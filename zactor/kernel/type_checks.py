@@ -101,6 +101,9 @@ class TypeChecks:
         self._warned.add(kind)
         fields = {"answer_to" if self._of_answers else "message": kind.__name__, "to": receiver.name}
         self._kernel.world.log("warning", sender.name, event, fields | {"because": str(problem)})
+        if (witness := self._kernel.hooks.witness) is not None:
+            what = f"an answer to {kind.__name__}" if self._of_answers else f"a {kind.__name__}"
+            witness.erred(sender.name, kind.__name__, f"sent {what} that could not reach another process", str(problem))
 
 
 def warn_if_too_large(kind: Any, value: object, sender: Cell, receiver: Cell, *, is_answer: bool = False) -> None:

@@ -21,6 +21,7 @@ from pathlib import Path
 
 import msgspec
 
+from zactor.account.files import account_file
 from zactor.errors import UserError, ZactorError
 from zactor.home.client_keys import Programs, kinds_of
 from zactor.home.folders import Home
@@ -100,6 +101,7 @@ class Processes:
         self._stamped = followed_links(topology)  # the links that `_stamp` stands for
         self.is_on_hold = is_held(home)
         self.has_metrics = topology.metrics is not None
+        self.keeps_accounts = False  # whether each process writes its troubles to a file, for `zactor chaos`
         self.first_version = 0
         """This launcher's books have higher versions than this number, and the books of earlier launchers lower ones.
         """
@@ -381,6 +383,10 @@ class Processes:
         if (handle := self._members[name].handle) is not None:
             handle.kill()
 
+    def given_up(self) -> dict[str, str]:
+        """Return the nodes whose process will not be started again, each with the reason."""
+        return {name: each.gone for each in self._members.values() if each.gone is not None for name in each.nodes}
+
     def pids(self) -> dict[str, int | None]:
         """Return the process id of each process by name; None for a process that does not run."""
         return {name: None if each.handle is None else each.handle.pid for name, each in self._members.items()}
@@ -488,6 +494,7 @@ class Processes:
             socket=str(self._home.sockets / f"{process.number}.{member.incarnation}"),
             state=str(self._home.state),
             log=str(folder / f"{stem}.jsonl"),
+            account=str(account_file(folder, stem, member.incarnation)) if self.keeps_accounts else "",
             recording=str(folder / f"{stem}.{member.incarnation}.rec"),
             instances=member.wanted(),
             peer_timeout_ns=self._topology.peer_timeout_ns,

@@ -71,6 +71,8 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     import_path: ImportPath | msgspec.UnsetType = msgspec.UNSET
     pulse: str = ""
     """In a pod, the address to which the process sends its pulse: see `zactor.live.pulse`."""
+    account: str = ""
+    """Under `zactor chaos`, the file to which the process writes its troubles: see `zactor.account.files`."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -78,4 +78,5 @@ def _log(error: BaseException, handle: Any) -> bool:
     if speaker is None:
         return False
     speaker.write("error", "callback_failed", with_traceback({"exc_info": error}))
+    speaker.note_exception("a callback", error)
     return True

@@ -20,6 +20,8 @@ import msgspec
 
 import zactor.live.disk
 import zactor.live.ports  # noqa: F401 - `world.py` takes these when it needs them; here all forks share them
+from zactor.account.files import AccountFile
+from zactor.account.witness import KernelWitness
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.kernel.actors.stopping import UNFINISHED
@@ -124,6 +126,9 @@ class NodeProcess:
         self.world.hooks.masked = masking.masked_text
         self.world.hooks.on_state = self._observe
         self.world.hooks.on_disk_failure = self._all_stopped.set  # a stop would else wait in vain
+        self._account = AccountFile(Path(assignment.account)) if assignment.account else None
+        if self._account is not None:
+            self.world.hooks.witness = KernelWitness(self._account.note, time.monotonic, masking.masked_text)
         telemetry.connect(self.world, self._export)
         self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
         if assignment.image:
@@ -426,6 +431,8 @@ class NodeProcess:
         await self.world.close()
         self._folders.stamps.close()
         self._recording.close()
+        if self._account is not None:
+            self._account.close()
 
 
 # --- the recording of the process, and the removal of recordings for a purge

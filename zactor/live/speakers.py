@@ -60,6 +60,11 @@ class Speaker(NamedTuple):
             lines.add(self._head(lines, level, event) | fields, b"" if is_echo.get() or not is_users else USER_MARK)
             lines.flush()
 
+    def note_exception(self, where: str, error: BaseException) -> None:
+        """Tell the witness of the process, if any, of an exception that has ended a thread or a callback."""
+        if (witness := self.world.hooks.witness) is not None:
+            witness.raised(self.node or self.world.kernel.process, where, error)
+
     def _head(self, lines: Lines, level: str, event: str) -> dict[str, Any]:
         kernel = self.world.kernel
         stamp = lines.read_at = max(kernel.hlc, hlc.from_wall(self.world.wall_ns()))
@@ -209,6 +214,8 @@ def _thread_failed(failure: threading.ExceptHookArgs) -> None:
     else:
         name = None if failure.thread is None else failure.thread.name
         write("error", "thread_failed", with_traceback({"thread": name, "exc_info": failure.exc_value}))
+        if failure.exc_value is not None and (known := speaker() or process_itself()) is not None:
+            known.note_exception("a thread", failure.exc_value)
 
 
 def _forked() -> None:

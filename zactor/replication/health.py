@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from zactor.account.plugin_bugs import note_bug
 from zactor.units import format_duration
 
 from .comparing import Difference
@@ -161,6 +162,7 @@ class MachineHealth:
 
     # --- bugs
     def _on_bug(self, bug: MachineBug) -> None:
+        note_bug(self._member, bug.method, bug.__cause__ or bug)
         member = self._member
         if bug is self._guard.halt:
             if bug.method == "restore":

@@ -291,7 +291,9 @@ class MachineGuard:
             return MachineBug(self.machine, method, str(error))
         text = traceback.format_exception_only(error)[-1].strip()[:ERROR_LENGTH_MAX]
         trace = "".join(traceback.format_exception(error))
-        return MachineBug(self.machine, method, f"raised {_sendable(text)}", _sendable(trace))
+        bug = MachineBug(self.machine, method, f"raised {_sendable(text)}", _sendable(trace))
+        bug.__cause__ = error
+        return bug
 
 
 class _SummedParts:

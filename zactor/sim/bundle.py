@@ -17,9 +17,9 @@ from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.values.text import read_text
 
-FORMAT = 3
-"""Format 2 has short runs, and clients that leave. Format 3 has the knob `is_instant`, and `stops_clients`. An older
-zactor would skip those fields, and run another plan."""
+FORMAT = 4
+"""Format 2 has short runs, and clients that leave. Format 3 has the knob `is_instant`, and `stops_clients`. Format 4
+has `fails_at`. An older zactor would skip those fields, and run another plan."""
 
 SIZE_MAX = 1 << 30
 """The size of the largest bundle that is read, in bytes."""
@@ -49,12 +49,15 @@ class Bundle(msgspec.Struct, frozen=True, kw_only=True):
     def write(self, path: Path) -> None:
         """Write the bundle as readable JSON. If that fails, as on a full disk, an earlier bundle stays whole."""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_output(path, (msgspec.json.format(msgspec.json.encode(self), indent=1), b"\n"), mode=0o666)
+        bundle = msgspec.structs.replace(self, result=self.result.public())
+        write_output(path, (msgspec.json.format(msgspec.json.encode(bundle), indent=1), b"\n"), mode=0o666)
 
 
 def format_of(plan: SeedPlan) -> int:
-    """Return the format for the bundle of a plan. A plan without the fields of format 3 runs in zactor 0.6.0, too."""
-    return FORMAT if plan.knobs.is_instant or plan.stops_clients else 2
+    """Return the lowest format for the bundle of a plan, so that earlier versions of zactor can run it if possible."""
+    if plan.fails_at:
+        return FORMAT
+    return 3 if plan.knobs.is_instant or plan.stops_clients else 2
 
 
 def is_bundle(path: Path) -> bool:

@@ -74,6 +74,7 @@ FORBIDDEN: list[tuple[Any, tuple[str, ...], str]] = [
     (random, tuple(name for name in random.__all__ if hasattr(getattr(random, name), "__self__")), CHANCE),
     (os, ("urandom", "getrandom"), CHANCE),
     (os, ("open",), DISK),
+    (os, ("_exit",), "self.stop(), or raise an exception"),
     (threading.Thread, ("start",), THREAD),
     (subprocess.Popen, ("__init__",), THREAD),
     (socket.socket, ("__init__",), MESSAGES),

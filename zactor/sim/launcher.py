@@ -66,6 +66,11 @@ class SimulatedProcess:
         self.finished: set[str] = set()  # the nodes that have ended by themselves, and are not started again
         self.returns: dict[str, Restarts] = {}  # the restarts of nodes with `when: always` that ended by themselves
 
+    def missing(self) -> list[str]:
+        """Return the nodes that should run, and are not ready."""
+        names = (each.name for each in self.process.instances)
+        return [name for name in names if name not in self.ready and name not in self.finished]
+
     def policy(self) -> Supervision:
         """Return the restart policy of the process. As in the real launcher, the first node with a policy decides."""
         policies = [each.restart for each in self.process.instances if each.restart is not None]
@@ -133,6 +138,10 @@ class SimLauncher:
         """Delay the next incarnation of a process until `let`."""
         self._held.setdefault(process, False)
 
+    def is_held(self, process: str) -> bool:
+        """Return whether `hold` or `stop` keeps a process from starting again."""
+        return process in self._held
+
     def let(self, process: str) -> None:
         """Let a process that `hold` or `stop` keeps down run again, and start it if its restart is waiting."""
         if self.members[process].gone == STOPPED:
@@ -160,9 +169,7 @@ class SimLauncher:
         missing = []
         for member in self.members.values():
             because = f" ({member.gone})" if member.gone else ""
-            for instance in member.process.instances:
-                if instance.name not in member.ready and instance.name not in member.finished:
-                    missing.append(instance.name + because)
+            missing += [name + because for name in member.missing()]
         return missing
 
     def at_place(self, place: str) -> list[str]:

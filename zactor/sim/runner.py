@@ -2,7 +2,9 @@
 
 The topology starts, and then the clients. Faults come for a while, during which no invariant may break (safety).
 Then all faults are undone, and every client must succeed again within a stated time (liveness). Last, the judges get
-the clients' history. Begin with `plan_of`, which draws the faults, and `TrialRun._course`.
+the clients' history. Whatever else goes wrong is in the account of the run.
+
+Begin with `plan_of`, which draws the faults, and `TrialRun._course`.
 """
 
 from __future__ import annotations
@@ -19,13 +21,21 @@ from typing import Literal, Protocol
 
 import msgspec
 
+from zactor.account.expectations import Expectations
+from zactor.account.stragglers import Straggler, holding_handlers, holding_trouble, still_there, stragglers_in
+from zactor.account.troubles import Trouble, detail_of
+from zactor.account.witness import KernelWitness, exception_trouble
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.judges import roles
 from zactor.judges.invariants import Invariant, broken, call_method, invariant_named
 from zactor.judges.judge import is_judge, judge_named, model_named
+from zactor.judges.subjects import RunningActors, SubjectWatch
 from zactor.judges.verdict import lines
 from zactor.judges.workload import Workload
+from zactor.kernel.caller import give_witness
+from zactor.kernel.formats.work import ActorWork
+from zactor.kernel.queries.work import work_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, Opaque
 from zactor.plugins import registry
@@ -37,17 +47,19 @@ from zactor.sim.bounds import constant_of, draw_bounds, tiny
 from zactor.sim.departures import Departures
 from zactor.sim.escapes import guarded
 from zactor.sim.failure import FailurePlace, OperationEnd, ends_of
-from zactor.sim.heap import SECOND_NS, START_NS, Heap
+from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS, Heap
 from zactor.sim.instant import InstantSimulation
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.nemesis import Nemesis
 from zactor.sim.operator import SimOperator
 from zactor.sim.procedures import Procedures
-from zactor.sim.seen import LONGER_FOR_RARE, ClientHistory
+from zactor.sim.seen import LONGER_FOR_RARE, UNEXPLAINED, ClientHistory
 from zactor.sim.tally import Tally
 from zactor.sim.targets import may_stay_away, targets_of
 from zactor.sim.timelines import timelines
+from zactor.sim.trial_account import TrialAccount
 from zactor.sim.world import Knobs, Log, ProcessWorld, Simulation
+from zactor.sim.written_faults import WrittenFaults
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.placement import with_replicas
@@ -68,6 +80,9 @@ LONGEST = 10
 
 INPUTS_MAX = 200_000
 """The most inputs of actors in 0.1 s of simulated time. More inputs are a message storm, which ends the run."""
+
+CHECK_FAILED = "check"
+"""The rule of a short run that is "unknown" because a judge or an invariant has raised an exception."""
 
 
 class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,6 +105,7 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     bounds: dict[str, int] = {}  # the tiny values of internal bounds, by their full names
     judges_slow_links: bool = False  # see `Simulation`; plans of 0.6.0 lack it, and keep their runs
     stops_clients: bool = False  # whether the clients go at the healing; then only `settles` is checked
+    fails_at: str = ""  # the kind of trouble that fails this run also without `unexplained: fail`
 
 
 class SeedWarning(msgspec.Struct, frozen=True, kw_only=True):
@@ -126,6 +142,12 @@ class SeedResult(msgspec.Struct, kw_only=True):
     short_runs: int = 0  # how many the seed has tried after its long run
     short_run: int = 0  # the short run to which the other fields belong, or 0 for the long run
     warnings: tuple[SeedWarning, ...] = ()
+    unexplained: tuple[Trouble, ...] = ()
+    expectations: Expectations | msgspec.UnsetType = msgspec.UNSET  # only for the campaign
+
+    def public(self) -> SeedResult:
+        """Return the result as `--json` and a bundle have it."""
+        return msgspec.structs.replace(self, expectations=msgspec.UNSET)
 
 
 def streams_of(seed: int, short_run: int) -> int:
@@ -346,6 +368,11 @@ class TrialRun:
         self._nemesis = Nemesis(sim, self._launcher, self._trial.damage)
         self._nemesis.did = self._did
         self._seen = ClientHistory(lambda: sim.now_ns, classes.model, self._accuse)
+        self._account = TrialAccount(self._trial, self._seen, self._accuse, plan.fails_at)
+        self._witness = KernelWitness(self._account.note, lambda: sim.now_ns / SECOND_NS)
+        is_as_written = bool(topology.nemesis) and plan.for_ns >= self._trial.for_ns  # shrinking cuts and moves faults
+        written = set(topology.nemesis).intersection(plan.faults) if is_as_written else ()
+        self._written = WrittenFaults([each for each in topology.nemesis if each in written], self._nemesis)
         self._operator = SimOperator(sim, self._launcher, self._nemesis, self._trial.heal_ns)
         self._procedures = Procedures(self._operator, lambda: self._seen.answers)
         self._in_flight = 0
@@ -354,14 +381,15 @@ class TrialRun:
         self._global = {name: each for name, each in self._invariants.items() if name not in self._local}
         self._settles = classes.new_invariants(classes.settles)
         self._states: dict[str, object] = {}  # by process: what `_look` saw when it last made `_ready`
-        self._ready: dict[str, Actor] = {}
+        self._subjects = SubjectWatch(self._file_of)
+        self._ready = self._subjects.new_actors()
         if self._invariants:
             sim.after = self._look
         self._wrong: TrialEnd | None = None
         sim.listen.append(lambda log: self._seen.hear(*log[1:]))
         if listen is not None:
             sim.listen.append(listen)
-        self._bug: UserError | None = None  # an error in an invariant's `hear`
+        self._bug: UserError | None = None  # an error in a judge or an invariant
         for name, each in self._invariants.items():
             if hasattr(each, "hear"):
                 sim.listen.append(partial(self._pass_on, name, each.hear))
@@ -370,6 +398,10 @@ class TrialRun:
                 call_method(name, each.see_files, self._file_of)
             if hasattr(each, "see_folders"):
                 call_method(name, each.see_folders, self._folder_of)
+        has_shards = any(node.sharding for node in topology.nodes.values())
+        for invariants in (self._local, self._global, self._settles):
+            for name in invariants:
+                self._subjects.watch(invariants, name, may_have_shards=has_shards)
         self._listener = listen
         self._escapes: list[str] = []
         self._clients = [classes.client(number) for number in plan.clients]
@@ -408,13 +440,20 @@ class TrialRun:
             over = TrialEnd("ok", "")
         except TrialEnd as end:
             over = end
+        except UserError as problem:
+            self._bug = problem
         if self._bug is not None:
-            raise self._bug
+            over = self._after_failed_check(self._bug)
         if tally is not None:
             tally.add_run(self._sim, self._seen.history.operations())
+        result = self._result(over)
+        if over.verdict == "ok":
+            self._close_account()
+        elif over.verdict == "stuck":
+            self._add_hung_handlers()
         if ended is not None:
             ended(self._sim)
-        return self._result(over)
+        return self._with_account(result)
 
     def _course(self) -> None:
         self._start()
@@ -516,6 +555,7 @@ class TrialRun:
             )
 
     def _fill(self, kernel: Kernel, process: Process) -> None:
+        give_witness(kernel, self._witness)
         for instance in process.instances:
             add_instance(kernel.life, instance, self._classes.kind(instance.kind, instance.folder))
         if self._booted is not None:
@@ -603,7 +643,7 @@ class TrialRun:
         if world.process[:1] == "@" or self._wrong is not None:
             return
         damaged = self._nemesis.damaged
-        own = {}
+        own = self._subjects.new_actors() if self._local else RunningActors()
         if world.up and world.process not in damaged:
             for name, cell in world.kernel.cells.items():  # `_actors`, written out: this runs after each pass
                 if cell.state == "ready" and cell.actor is not None:
@@ -620,9 +660,9 @@ class TrialRun:
             rule, because = found
             self._accuse(because, rule)
 
-    def _actors(self, without: Collection[str] = ()) -> dict[str, Actor]:
+    def _actors(self, without: Collection[str] = ()) -> RunningActors:
         """Return the ready actors by name, except in the processes `without`, which are damaged and promise nothing."""
-        actors = {}
+        actors = self._subjects.new_actors()
         for world in self._sim.processes.values():
             if not world.up or world.process[:1] == "@" or world.process in without:
                 continue
@@ -648,6 +688,7 @@ class TrialRun:
             self._sim.wrong_ns = self._sim.now_ns
 
     def _did(self, fault: Fault, what: str) -> None:
+        self._written.on_done(fault, what)
         if what == "done":
             self._in_flight += self._seen.in_flight
         if self._listener is not None:
@@ -696,6 +737,87 @@ class TrialRun:
             has_ended=self._has_ended(),
             short_run=self._plan.short_run,
         )
+
+    # --- the account
+    def _after_failed_check(self, problem: UserError) -> TrialEnd:
+        """Add the error of a judge or an invariant to the account, and return how the run ends.
+
+        In a long run, that is an error of the user's file, which is raised again unless the account fails the run.
+        """
+        is_long = not self._plan.short_run
+        if is_long and (problem.__cause__ is None or self._trial.unexplained != "fail"):
+            raise problem
+        error = problem.__cause__ or problem
+        check, _, _ = str(problem).partition(" failed: ")
+        at_s = self._sim.now_ns / SECOND_NS
+        self._account.add(
+            exception_trouble(check if problem.__cause__ else "a check", "", error, detail_of(str(error)), at_s)
+        )
+        if is_long and self._wrong is None:  # `allow` cannot make a run go on without its check
+            raise problem
+        return self._wrong or TrialEnd("unknown", str(problem), CHECK_FAILED)
+
+    def _close_account(self) -> None:
+        """Add the troubles that only the end of a passed run shows. The verdict and the hash are taken already."""
+        self._await_stragglers()
+        self._account.close()
+        for fault, because in self._written.missed(self._sim.acted):
+            self._account.add_missed(fault, because)
+        if not self._plan.short_run:
+            self._account.add_aimless(self._topology)
+
+    def _add_hung_handlers(self) -> None:
+        """Add the handlers that have kept a mailbox shut during all of `heal`. They may be why a run is stuck."""
+        for actor, handler in holding_handlers(self._work()):
+            if handler.age_ns >= self._trial.heal_ns:
+                self._account.add(holding_trouble(actor, handler))
+
+    def _await_stragglers(self) -> None:
+        """Wait at most `heal` for the nodes that are not ready, and for the handlers that keep a mailbox shut."""
+        sim = self._sim
+        end_ns = sim.now_ns + self._trial.heal_ns
+        pause_ns = MILLISECOND_NS
+        stragglers = self._stragglers()
+        try:
+            while stragglers and sim.now_ns < end_ns:
+                self._step(min(end_ns, sim.now_ns + pause_ns))
+                pause_ns = min(2 * pause_ns, STEP_NS)
+                stragglers = still_there(stragglers, self._stragglers())
+        except (TrialEnd, UserError) as end:
+            is_at_limit = isinstance(end, TrialEnd) and end.verdict == "unknown"
+            if not (is_at_limit or self._account.troubles("", "")):
+                what = "the run failed after its verdict"
+                self._account.add(Trouble(sort="mistake", kind=what, what=what, allow=("heal",), detail=str(end)))
+            return
+        for trouble in stragglers.values():
+            self._account.add(trouble)
+
+    def _stragglers(self) -> dict[Straggler, Trouble]:
+        """Describe all that is not at rest, except in the processes whose files a fault has damaged."""
+        unready: dict[str, str] = {}
+        for process, member in self._launcher.members.items():
+            if process not in self._nemesis.damaged:
+                unready |= dict.fromkeys(member.missing(), member.gone or "")
+        return stragglers_in(unready, self._work())
+
+    def _work(self) -> dict[str, ActorWork]:
+        worlds = (each.world for name, each in self._launcher.members.items() if name not in self._nemesis.damaged)
+        return {actor: work for world in worlds if world is not None for actor, work in work_of(world.kernel).items()}
+
+    def _with_account(self, result: SeedResult) -> SeedResult:
+        """Add the account to a result. A trouble that has shown after the verdict may still fail the run."""
+        failure = self._account.failure
+        if failure is not None and result.verdict in ("ok", "idle"):
+            wrong_ns = self._sim.wrong_ns if failure.sort == "exception" else None  # the others have no single moment
+            result = msgspec.structs.replace(result, verdict="violation", rule=UNEXPLAINED, wrong_ns=wrong_ns)
+        troubles = self._account.troubles(result.rule, result.because)
+        if self._plan.short_run:
+            troubles = tuple(msgspec.structs.replace(each, short_run=self._plan.short_run) for each in troubles)
+        if result.rule == UNEXPLAINED:
+            result = msgspec.structs.replace(result, because=troubles[0].sentence())
+        expectations = self._account.expectations()
+        self._subjects.add_to(expectations)
+        return msgspec.structs.replace(result, unexplained=troubles, expectations=expectations)
 
     def _idle(self) -> str:
         """Return why a simulated run tested too little to count, such as too few faults or operations; else ""."""
@@ -854,6 +976,13 @@ def links_of(kind: type[Actor], topology: Topology) -> dict[str, tuple[str, ...]
 def trial_warnings(topology: Topology) -> list[str]:
     """Return the warnings of a trial that can run, and tests less than its file seems to say."""
     return [*bypass_warnings(topology), *aimless_warnings(topology, trial_of(topology))]
+
+
+def judgeless_notices(trial: Trial) -> list[str]:
+    """Return the notice for a trial that names no check. Its workload may have checks of its own."""
+    if trial.judges or trial.settles:
+        return []
+    return ["the trial has no `judges`, so a wrong answer passes unless the workload calls `bad_answer` or raises"]
 
 
 def bypass_warnings(topology: Topology) -> Iterator[str]:

@@ -25,6 +25,9 @@ ENOUGH_AFTER = 3
 LONGER_FOR_RARE = 4
 """How many further times of healing a trial waits for a function that no client has happened to call."""
 
+UNEXPLAINED = "unexplained"
+"""The rule that a trouble in the account of a run breaks, if the trial has `unexplained: fail`."""
+
 MISTAKES = frozenset(
     kind.__name__
     for kind in (
@@ -33,6 +36,7 @@ MISTAKES = frozenset(
         SystemExit,
     )
 ) | {"DirectAwait"}  # fmt: skip
+"""The exceptions of a node that fail a trial also without `unexplained: fail`. This list must never change."""
 
 
 def is_uncaught_failure(rule: str, because: str) -> bool:
@@ -81,11 +85,15 @@ class ClientHistory:
     ) -> None:
         self.history = History(now_ns, model, write)
         self._accuse = accuse
+        self.is_excused: Callable[[str], bool] = lambda _name: False
+        """Returns whether the account of the run decides about a node's exception whose class has this name."""
+        self.calls: Counter[str] = Counter()  # by function, in the whole run
         self.finished_clients: set[str] = set()
         self.gone_clients: set[str] = set()  # they have left on purpose, and so are never `late`
         self._satisfied: set[str] = set()  # the clients whose last operation was answered
         self._open: dict[tuple[str, int], tuple[int, str]] = {}
         self._answered: Counter[str] = Counter()
+        self.answered_functions: set[str] = set()  # in the whole run
         self._functions: set[str] = set()  # functions that were asked and answered
         self._called: set[str] = set()  # functions that were asked, since the healing once that has come
         self._known: set[str] = set()  # functions that were answered before the healing, and must be answered again
@@ -103,6 +111,7 @@ class ClientHistory:
             call = self.history.invoke(node, fields["function"], *fields["arguments"], key=fields["key"])
             self._open[node, fields["operation"]] = (call, fields["function"])
             self._called.add(fields["function"])
+            self.calls[fields["function"]] += 1
             self._satisfied.discard(node)
         elif event in (ANSWERED, FAILED, UNKNOWN):
             self._end(node, event, fields)
@@ -122,6 +131,7 @@ class ClientHistory:
         call, function = self._open.pop((node, fields["operation"]))
         if event == ANSWERED:
             self._functions.add(function)
+            self.answered_functions.add(function)
             self._answered[node] += 1
             self._satisfied.add(node)
             self.history.complete(call, fields["result"])
@@ -132,7 +142,8 @@ class ClientHistory:
 
     def _failed(self, node: str, fields: Mapping[str, Any]) -> None:
         """Accuse a failed handler of a bug, if the actor is a client or the exception is among the `MISTAKES`."""
-        if node[:1] == "@" or raised_class(fields["error"]) in MISTAKES:
+        name = raised_class(fields["error"])
+        if node[:1] == "@" or (name in MISTAKES and not self.is_excused(name)):
             self._accuse(_mistake_text(fields), "mistake")
 
     def healed(self, needed: Iterable[str] = ()) -> None:

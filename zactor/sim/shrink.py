@@ -25,7 +25,7 @@ from zactor.judges.workload import INVOKED
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS
 from zactor.sim.light.run import light_runner
 from zactor.sim.runner import SeedPlan, SeedResult, run
-from zactor.sim.seen import sort_of_mistake
+from zactor.sim.seen import UNEXPLAINED, sort_of_mistake
 from zactor.sim.world import Log
 from zactor.topology.model import Topology
 
@@ -208,6 +208,8 @@ def is_same_failure(first: SeedResult, second: SeedResult) -> bool:
     """
     if (first.verdict, first.rule) != (second.verdict, second.rule):
         return False
+    if first.rule == UNEXPLAINED:
+        return [each.kind for each in first.unexplained[:1]] == [each.kind for each in second.unexplained[:1]]
     return first.rule != "mistake" or sort_of_mistake(first.because) == sort_of_mistake(second.because)
 
 

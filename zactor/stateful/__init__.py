@@ -18,6 +18,7 @@ SEAMS = {
     "shard_files": "nodes.entities.offline:FILES",
     # simulations
     "step_loops": "zactor.stateful.durable.step_loop:MAKE_LOOP",
+    "entity_readers": "zactor.stateful.entities.committed:MAKE_READER",
     "shard_faults": "zactor.stateful.entities.sim_faults:FAULTS",
     # commands, and readers of recordings
     "entity_replays": "zactor.stateful.entities.cli_replay:replay_entity",

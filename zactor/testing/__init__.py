@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from zactor import moved
-from zactor.testing import log_setting, unasked
+from zactor.testing import log_setting, unasked, unexplained
 from zactor.values.phrases import plural
 
 if TYPE_CHECKING:
@@ -67,12 +67,14 @@ _FOLDERS: pytest.StashKey[pytest.TempPathFactory] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add `--zactor-seeds`, `--zactor-seed`, and the settings `zactor_strict` and `zactor_logging`."""
+    """Add `--zactor-seeds`, `--zactor-seed`, and the settings that begin with `zactor_`."""
     strict = (
         "fail a test if a handler raises with no asker to report to, or if a value of a wrong type is sent within a "
         "process"
     )
     parser.addini("zactor_strict", strict, type="bool", default=False)
+    troubles = "what becomes of the troubles of a stage that nothing explains: report, fail or ignore"
+    parser.addini("zactor_unexplained", troubles, default="report")
     parser.addini("zactor_logging", "show self.log to processors, capture_logs and caplog", type="bool", default=False)
     group = parser.getgroup("zactor", "actors in a simulated world")
     group.addoption(
@@ -102,6 +104,11 @@ def pytest_configure(config: pytest.Config) -> None:
         unasked.is_strict = config.getini("zactor_strict")
     except (TypeError, ValueError) as problem:
         raise pytest.UsageError(f"the option zactor_strict must be true or false ({problem})") from None
+    config.pluginmanager.register(unexplained.UnexplainedSummary())
+    config.add_cleanup(functools.partial(setattr, unexplained, "mode", unexplained.mode))
+    if (mode := config.getini("zactor_unexplained")) not in unexplained.MODES:
+        raise pytest.UsageError(f"the option zactor_unexplained must be report, fail or ignore; found {mode!r}")
+    unexplained.mode = mode
     config.add_cleanup(functools.partial(setattr, log_setting, "is_on", log_setting.is_on))
     try:
         log_setting.is_on = config.getini("zactor_logging")
@@ -189,16 +196,16 @@ def s3_server(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.Monk
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
-    """With `zactor_strict`, fail a test for the failures that no asker got. Later ones are errors of its teardown."""
+    """Fail a test for the troubles of its stage, as the settings say. Later ones are errors of its teardown."""
     __tracebackhide__ = True
     try:
         yield
     except BaseException:
         if _STAGE in item.stash:
-            item.stash[_STAGE]._unasked.forget()
+            item.stash[_STAGE]._end_test(has_failed=True)
         raise
     if _STAGE in item.stash:
-        item.stash[_STAGE]._unasked.check()
+        item.stash[_STAGE]._end_test(has_failed=False)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -210,6 +217,7 @@ def pytest_runtest_makereport(
     With a single seed, also fail a test in which no fault of `trouble` has happened.
     """
     report = yield
+    unexplained.attach_to(report)
     stage = item.stash.get(_STAGE, None)
     if stage is None or call.when != "call":
         return report

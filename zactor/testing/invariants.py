@@ -22,6 +22,7 @@ from zactor.debug.changes import Change, ChangeFinder
 from zactor.debug.shown import own_message
 from zactor.errors import UserError
 from zactor.judges.invariants import Invariant, broken, call_method, checked_invariant, invariant_named
+from zactor.judges.subjects import RunningActors, SubjectWatch
 from zactor.kernel.actors.timing import keeps_shards
 from zactor.kernel.caller import halt, watch_inputs
 from zactor.kernel.cell import NOTHING, Cell, Mail, sender_name
@@ -81,6 +82,7 @@ class StageInvariants:
         self._count = 0
         self._last_input = NOTHING  # of the running turn
         self.error: Exception | None = None
+        self.subjects = SubjectWatch(self._file_of)
 
     def add(self, given: Any) -> None:
         """Add a function, a class or the name of an invariant, and check it at once. Raises `UserError`."""
@@ -97,7 +99,9 @@ class StageInvariants:
                 call_method(name, getattr(invariant, method), reader)
         if hasattr(invariant, "hear"):
             self._backend.listen(partial(self._pass_on, name, invariant.hear))
-        (self._local if getattr(invariant, "is_local", False) else self._global)[name] = invariant
+        invariants = self._local if getattr(invariant, "is_local", False) else self._global
+        invariants[name] = invariant
+        self.subjects.watch(invariants, name, may_have_shards=True)
         for kernel in self._backend.kernels().values():
             self.attach(kernel)
             cells = self._ready(kernel)
@@ -175,8 +179,11 @@ class StageInvariants:
             return []
         return list(filter(_is_shown, kernel.cells.values()))
 
-    def _actors(self, *kernels: Kernel) -> dict[str, Actor]:
-        return {cell.name: cell.actor for kernel in kernels for cell in self._ready(kernel) if cell.actor is not None}
+    def _actors(self, *kernels: Kernel) -> RunningActors:
+        actors = self.subjects.new_actors()
+        for kernel in kernels:
+            actors.update((cell.name, cell.actor) for cell in self._ready(kernel) if cell.actor is not None)
+        return actors
 
     def _pass_on(self, name: str, hear: Callable[[Log], object], log: Log) -> None:
         """Give a log event to an invariant. An error is kept, since raising it here would fail the logging actor."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -17,6 +17,9 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar
 
 import msgspec
 
+from zactor.account.expectations import Expectations
+from zactor.account.stragglers import Straggler, still_there, stragglers_in
+from zactor.account.troubles import Trouble
 from zactor.actor import Actor, describe
 from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
@@ -24,8 +27,10 @@ from zactor.clients.tracebacks import attach_traceback
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InLoggingTest, InTurns
 from zactor.kernel.addresses import parse_address
-from zactor.kernel.caller import watch_received_failures, watch_unasked_failures
+from zactor.kernel.caller import give_witness, watch_received_failures, watch_unasked_failures
 from zactor.kernel.cell import Cell
+from zactor.kernel.formats.work import ActorWork
+from zactor.kernel.queries.work import work_of
 from zactor.kernel.scheduler import Kernel
 from zactor.live.collector import uncollected
 from zactor.message import Keyed, Message, Ref, Stream
@@ -33,13 +38,14 @@ from zactor.plugins.registry import did_you_mean, find
 from zactor.sim.escapes import SimulationEscape, StandIns
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.launcher import fill
-from zactor.testing import log_setting
+from zactor.testing import log_setting, unexplained
+from zactor.testing.account import StageAccount
 from zactor.testing.invariants import StageInvariants
 from zactor.testing.probe import Answer, Listener, Probe, StageStream, also_named, name_of
 from zactor.testing.stateful_nodes import staged_entities
 from zactor.testing.story import StageStory
 from zactor.testing.unasked import FailureKind, UnaskedFailures
-from zactor.testing.worlds import StageBackend, VirtualBackend
+from zactor.testing.worlds import StageBackend, VirtualBackend, exits_raised
 from zactor.topics import Interest, Interests
 from zactor.topology.model import Instance, Process
 from zactor.topology.read import load
@@ -64,6 +70,9 @@ PATIENCE_S = 60.0
 
 ELECTION_S = 10.0
 """Virtual seconds for which `settle` and `actor` wait for the leader of a shard."""
+
+STRAGGLERS_S = 0.1
+"""Virtual seconds between two looks for the handlers that hang at the end of a test."""
 
 STORM_INPUTS = 1_000_000
 STORM_NS = SECOND_NS // 10
@@ -105,6 +114,8 @@ class Stage(RunCalls):
         self._logs_debug: set[str] = set()  # the nodes whose processes keep debug events
         self._clients: StageClients | None = None  # made on first use, since most tests need no event loop
         self._unasked = UnaskedFailures()
+        self._account = StageAccount(self._seconds)
+        self.__has_ended = False
         self.__invariants: StageInvariants | None = None  # made on first use, so that other tests do not pay for it
         self._backend = backend(self, self._story)
         self._outside = self.client(OUTSIDE)
@@ -228,6 +239,7 @@ class Stage(RunCalls):
             raise ValueError(f"the name of a client must begin with @: write '@{name}'")
         kernel = self._backend.client(name)
         kernel.tap = self._story
+        give_witness(kernel, self._account.witness)
         kernel.life.spawn(Listener, name)
         return Probe(self, name, lambda: kernel.cells[name])
 
@@ -249,6 +261,8 @@ class Stage(RunCalls):
             return self._as_client().subscribe(name_of(subscriber), source, key, timeout_s)
         name = name_of(subscriber)
         publisher, _, topic = name_of(source).partition(".")
+        self._account.note_name(name, "subscribe")
+        self._account.note_name(publisher, "subscribe")
         if any(each.keyed for each in self._sharded.get(name, ())):
             raise ValueError(
                 f"{name} is keyed (it has one actor per key), so it cannot subscribe; let a plain actor subscribe and "
@@ -317,6 +331,7 @@ class Stage(RunCalls):
         """
         kernel.tap = self._story
         watch_unasked_failures(kernel, self._unasked.add)
+        give_witness(kernel, self._account.witness)
         if self.__invariants is not None:
             self.__invariants.attach(kernel)
         for instance in process.instances:
@@ -748,6 +763,8 @@ class Stage(RunCalls):
         If `node` is given, return only the events that this node or entity has logged.
         """
         name = None if node is None else name_of(node)
+        if name is not None and name != "nemesis":
+            self._account.note_name(name, "logged")
         found = [(who, LoggedFields(fields)) for _, _, who, what, fields in self._story.logs if what == event]
         whole, _, key = (name or "").partition(":")
         if whole not in self._sharded:
@@ -774,23 +791,26 @@ class Stage(RunCalls):
         __tracebackhide__ = True
         name = None if node is None else name_of(node)
         self._unasked.allow(kind, name)
+        self._account.allow(kind, name)
         what = f"the failure {getattr(kind, '__name__', repr(kind))} did not occur outside of an ask"
         self.until(partial(self._unasked.has_allowed, kind, name), within, what)
         return self._unasked.take(kind, name).text
 
     def allow_failures(self, kind: FailureKind = Exception, node: Any = None) -> None:
-        """Let the test pass even if a handler raises an exception that no caller receives.
+        """Say that an exception of an actor, or another trouble such as a dead letter, is meant.
 
-        For example, no caller receives the exception if the message was sent with `tell`. If the pytest setting
-        `zactor_strict` is on, such an exception normally fails the test. Unlike `expect_failure`, this method does not
-        require that a failure happens.
+        pytest otherwise reports the trouble in its summary. With the setting `zactor_unexplained = fail` it fails the
+        test, and so does `zactor_strict` for an exception that no caller receives. Unlike `expect_failure`, this method
+        does not require that a failure happens.
 
         Args:
-            kind: The failures to allow: an exception class, a tuple of such classes, or a substring of the error
-                message, such as `"wrong_type"`.
+            kind: The failures to allow: an exception class, a tuple of such classes, or a substring of the report,
+                such as `"wrong_type"` or the name of a message.
             node: Allow only the failures of this node or entity.
         """
-        self._unasked.allow(kind, None if node is None else name_of(node))
+        name = None if node is None else name_of(node)
+        self._unasked.allow(kind, name)
+        self._account.allow(kind, name)
 
     def tally(self) -> tuple[int, int] | None:
         """Return None. The subclass `Simulated` overrides this method to count its random faults."""
@@ -816,13 +836,57 @@ class Stage(RunCalls):
         cells = sorted(self._all_cells(), key=lambda cell: (-cell.handled, cell.name))
         return ", ".join(f"{cell.name} ({cell.handled})" for cell in cells[:3])
 
+    # --- the end of a test
+    def _end_test(self, *, has_failed: bool) -> None:
+        """Report the troubles so far. Raise AssertionError if a setting asks for that, unless the test has failed."""
+        __tracebackhide__ = True
+        is_first = not self.__has_ended
+        self.__has_ended = True
+        if has_failed:
+            self._unasked.forget()
+        self._unasked.check()
+        if unexplained.mode == "ignore":
+            return
+        expectations = Expectations()
+        if is_first and not has_failed:
+            if unexplained.mode == "fail":
+                self._await_stragglers()
+            else:  # further time could call real code after the test's patches have gone
+                self._account.add_held(self._work())
+            if self.__invariants is not None:
+                self.__invariants.subjects.add_to(expectations)
+        troubles = self._account.close(expectations, [*self._kinds, *self._environments, *self._sharded])
+        if not has_failed:
+            unexplained.report(troubles)
+
+    def _await_stragglers(self) -> None:
+        """Let time pass until each node is ready and each handler that keeps a mailbox shut has ended, or give up."""
+        __tracebackhide__ = True
+        if self._escapes or (self.__invariants is not None and self.__invariants.error is not None):
+            return  # the test has expected an error after which no time can pass
+        end_ns = self.now_ns + to_ns(PATIENCE_S)
+        stragglers = self._stragglers()
+        while stragglers and self.now_ns < end_ns:
+            self._advance(STRAGGLERS_S, lambda: False)
+            stragglers = still_there(stragglers, self._stragglers())
+        self._account.add_stragglers(stragglers)
+
+    def _stragglers(self) -> dict[Straggler, Trouble]:
+        return stragglers_in(self._backend.unready(), self._work())
+
+    def _work(self) -> dict[str, ActorWork]:
+        """Return the unfinished work of the processes, except of those that the test has paused or damaged."""
+        backend = self._backend
+        kernels = [each for name, each in backend.kernels().items() if backend.is_unharmed(name)]
+        return {actor: work for kernel in kernels for actor, work in work_of(kernel).items()}
+
     # --- as a context
     def guard(self) -> AbstractContextManager[list[str]]:
-        """Return a context manager that does nothing.
+        """Return a context manager within which `os._exit` fails the calling actor, and does not end pytest.
 
         The subclass `Simulated` overrides this method to detect nondeterministic calls such as `time.time()`.
         """
-        return nullcontext(self._escapes)
+        return exits_raised(lambda: self._is_running, self._escapes)
 
     def __enter__(self) -> Self:
         self._guard = self.guard()
@@ -833,6 +897,20 @@ class Stage(RunCalls):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, place: TracebackType | None
     ) -> None:
+        __tracebackhide__ = True
+        try:
+            if error is None:
+                self._end_test(has_failed=False)
+        except AssertionError as failure:
+            error = failure
+            raise
+        finally:
+            self._close(kind, error, place)
+
+    def _close(
+        self, kind: type[BaseException] | None, error: BaseException | None, place: TracebackType | None
+    ) -> None:
+        __tracebackhide__ = True
         self.__invariants = None  # the test has got its error already, and the clients need time to close
         try:
             if self._clients is not None:
@@ -847,7 +925,7 @@ class Stage(RunCalls):
         if error is not None:  # a user without the fixture gets no report of pytest
             error.add_note(f"what happened:\n{self.story()}")
         else:
-            self._unasked.check()
+            self._end_test(has_failed=False)  # for the troubles of the closing clients
 
 
 def in_virtual_time() -> Stage:

@@ -20,6 +20,11 @@ FailureKind: TypeAlias = type[BaseException] | tuple[type[BaseException], ...] |
 """A class of exceptions, several classes, or a part of the text of a failure."""
 
 
+def is_within(actor: str, node: str) -> bool:
+    """Return whether an actor is a node, or one of its replicas, entities, shards or children."""
+    return actor == node or actor.startswith((f"{node}/", f"{node}:", f"{node}#"))
+
+
 class UnaskedFailure(NamedTuple):
     """A failure of an actor or entity. `text` is one line, and `kind` is the class of its exception."""
 
@@ -30,7 +35,7 @@ class UnaskedFailure(NamedTuple):
 
     def fits(self, kind: FailureKind, node: str | None) -> bool:
         """Return whether the failure is of that kind, and of that node or its replicas, entities or children."""
-        if node is not None and self.actor != node and not self.actor.startswith((f"{node}/", f"{node}:", f"{node}#")):
+        if node is not None and not is_within(self.actor, node):
             return False
         return kind in self.text if isinstance(kind, str) else issubclass(self.kind, kind)
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, NoReturn, Protocol
 
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER
@@ -66,6 +68,31 @@ class StageBackend(Protocol):
     def is_damaged(self, process: str) -> bool:
         """Return whether a fault has destroyed durable data of a process."""
 
+    def is_unharmed(self, process: str) -> bool:
+        """Return whether a process should work: the test has neither paused, stopped nor damaged it."""
+
+    def unready(self) -> dict[str, str]:
+        """Return the nodes that should run and are not ready, each with the reason if it will not come back."""
+
+
+@contextmanager
+def exits_raised(is_running: Callable[[], bool], escapes: list[str]) -> Iterator[list[str]]:
+    """Within a `with`, let `os._exit` raise `SystemExit` while actors run. It would end pytest without a word."""
+    real_exit = os._exit
+    pid = os.getpid()
+
+    def exit_actor(status: int) -> NoReturn:
+        if is_running() and os.getpid() == pid:  # a forked process has to end
+            raise SystemExit(f"os._exit({status}) would end the process")
+        real_exit(status)
+
+    os._exit = exit_actor
+    try:
+        yield escapes
+    finally:
+        if os._exit is exit_actor:  # else the test has patched the function
+            os._exit = real_exit
+
 
 class VirtualBackend:
     """The `StageBackend` of the fixture `virtual`."""
@@ -111,6 +138,15 @@ class VirtualBackend:
 
     def is_damaged(self, process: str) -> bool:  # noqa: ARG002
         return False
+
+    def is_unharmed(self, process: str) -> bool:  # noqa: ARG002
+        return True
+
+    def unready(self) -> dict[str, str]:
+        kernels = self.kernels().values()
+        nodes = [cell for kernel in kernels for cell in kernel.cells.values() if cell.linked is not None]
+        failed = {node: because for node, state, because in self._virtual.lives if node and state == "failed"}
+        return {cell.name: "" for cell in nodes if cell.state != "ready"} | failed
 
 
 class SimulatedBackend:
@@ -167,6 +203,14 @@ class SimulatedBackend:
 
     def is_damaged(self, process: str) -> bool:
         return process in self.nemesis.damaged
+
+    def is_unharmed(self, process: str) -> bool:
+        is_paused = process in self.sim.processes and self.sim.processes[process].up and self.is_paused(process)
+        return not (is_paused or self.is_damaged(process) or self.launcher.is_held(process))
+
+    def unready(self) -> dict[str, str]:
+        members = [each for name, each in self.launcher.members.items() if self.is_unharmed(name)]
+        return {node: each.gone or "" for each in members for node in each.missing()}
 
     def is_idle(self, world: ProcessWorld) -> bool:
         """Return whether a process has no pass to make, and waits for no disk and no handshake that can end."""

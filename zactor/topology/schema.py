@@ -222,6 +222,8 @@ def _sim() -> Schema:
         "settles": _TEXTS,
         "settles_at_rest": {"type": "boolean"},
         "strict": {"type": "boolean"},
+        "unexplained": {"enum": ["report", "fail"]},
+        "allow": _TEXTS,
         "down": {"type": "object", "additionalProperties": {"anyOf": [_COUNT, down]}},
         "sometimes": _TEXTS,
         "clients": {"type": "integer", "minimum": 1},

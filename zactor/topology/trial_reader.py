@@ -61,6 +61,8 @@ class TrialReader:
             "settles": ("settles", self._texts),
             "settles_at_rest": ("settles_at_rest", self._truth),
             "strict": ("strict", self._truth),
+            "unexplained": ("unexplained", self._unexplained),
+            "allow": ("allow", self._texts),
             "down": ("down", self._down),
             "sometimes": ("sometimes", self._texts),
             "clients": ("clients", lambda each, path: self._number(each, path, 1, CLIENTS_MAX)),
@@ -108,6 +110,11 @@ class TrialReader:
             text = f"{trial.workload} has no link {word(role)}."
             self._report.add(tree.place("links", role, of_key=True), join("sim", "links", role), text, hint)
         check_settings(kind, trial.settings, tree, ("settings",), "sim", self._report)
+
+    def _unexplained(self, tree: SourceTree, path: str) -> str:
+        if tree.value not in ("report", "fail"):
+            self._expected(tree.at, path, "report or fail", tree.value)
+        return str(tree.value)
 
     def _settings(self, tree: SourceTree, path: str) -> Any:
         return floats(tree.plain()) if self._values.mapping(tree, path) else {}

@@ -175,6 +175,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     - `settles`: invariants that must hold only at the end, when all faults are undone and the clients have gone.
     - `settles_at_rest`: whether they must also come to hold if no client sends anything after the healing.
     - `strict`: whether the checks hold in any run, also in a short one that has faults from its first moment.
+    - `unexplained`: whether the troubles in the account of a run are only reported, or fail it: see `zactor.account`.
+    - `allow`: the names of the troubles that are meant.
     - `down`: the limit on the replicas that are down or recovering, by node.
     - `sometimes`: log events that a campaign of some size must see.
     - `replicas`: the range from which the number of a node's replicas is drawn.
@@ -217,3 +219,5 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     settles_at_rest: bool = False
     strict: bool = False
     down: dict[str, DownLimit] = {}
+    unexplained: Literal["report", "fail"] = "report"
+    allow: tuple[str, ...] = ()

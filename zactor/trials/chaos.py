@@ -19,9 +19,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from zactor.account.troubles import Trouble
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.judges.verdict import lines
+from zactor.kernel.caller import give_witness
 from zactor.launchers.control import chosen, fault_of
 from zactor.launchers.local import Local
 from zactor.launchers.processes import STARTUP_S
@@ -34,12 +36,15 @@ from zactor.recording.recorder import Recorder
 from zactor.sim import runner, swarm
 from zactor.sim.heap import Heap
 from zactor.sim.runner import TrialEnd, Word
-from zactor.sim.seen import LONGER_FOR_RARE, ClientHistory
+from zactor.sim.seen import LONGER_FOR_RARE, UNEXPLAINED, ClientHistory
 from zactor.sim.targets import targets_of
+from zactor.sim.trial_account import TOO_LATE, TrialAccount
 from zactor.topology.hosts import at_place, off_hosts
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance, Topology
 from zactor.topology.trials import Fault
+from zactor.trials.chaos_account import ChaosAccount
+from zactor.values.event_names import BY_USER
 
 PLAYABLE = ("kill", "pause", "partition", "slow")
 """The faults that a trial can cause in real processes."""
@@ -83,6 +88,7 @@ class ChaosResult(msgspec.Struct, kw_only=True):
     """The result of a chaos trial. `history` is the path of a file for `zactor judge`.
 
     `in_flight` adds up the operations that were open when each fault began. `faults` and `skipped` count by type.
+    `unexplained` has the troubles in the account of the run.
     """
 
     verdict: Word
@@ -94,6 +100,7 @@ class ChaosResult(msgspec.Struct, kw_only=True):
     in_flight: int = 0
     faults: dict[str, int] = {}
     skipped: dict[str, int] = {}
+    unexplained: tuple[Trouble, ...] = ()
 
 
 def schedule_of(topology: Topology) -> tuple[Fault, ...]:
@@ -130,7 +137,8 @@ def _nodes_of(names: Sequence[str], topology: Topology) -> tuple[str, ...]:
 class LiveNemesis:
     """Causes the faults of a schedule in the processes of a run. `before` is called before each fault.
 
-    As in the simulator, a process is not killed if its restart policy would then give the process up.
+    As in the simulator, a process is not killed if its restart policy would then give the process up. `killed` has the
+    processes whose end is under way, and `missed` the faults that could be played and were not, with the reasons.
     """
 
     def __init__(self, run: Run, say: Say, before: Callable[[], None]) -> None:
@@ -139,23 +147,30 @@ class LiveNemesis:
         self._before = before
         self.faults: Counter[str] = Counter()
         self.skipped: Counter[str] = Counter()
+        self.killed: set[str] = set()
+        self.missed: dict[Fault, str] = {}
 
     async def play(self, faults: Sequence[Fault]) -> None:
         """Cause the faults at their times, counted from now."""
         loop = asyncio.get_running_loop()
         started_s = loop.time()
+        self.missed = {fault: TOO_LATE for fault in faults if fault.do in PLAYABLE}
         for fault in faults:
             await asyncio.sleep(started_s + fault.at_ns / 1e9 - loop.time())
             steps = self._network_steps(fault) if fault.do in ("partition", "slow") else self._process_steps(fault)
             if isinstance(steps, str):
                 self.skipped[fault.do] += 1
                 self._say(f"  {fault}: skipped, {steps}")
+                if fault in self.missed:
+                    self.missed[fault] = steps
                 continue
+            self.missed.pop(fault, None)
             self.faults[fault.do] += 1
             self._before()
             self._say(f"  {fault}")
             for step in steps:
                 if isinstance(step, str):
+                    self.killed.add(step)
                     self._run.kill_process(step)
                 else:  # a paused process carries out its commands when it goes on
                     await self._run.begin_fault(step.fault, step.nodes, fault.for_ns / 1e9, 0.0, BECAUSE)
@@ -275,12 +290,15 @@ class ChaosTrial:
         self._say = say
         self._folder = home.run_folder(run)
         self._processes = Run(topology, home, run, Local(), self._on_process_event)
+        self._processes.keeps_accounts = True
+        self._home = home
         self._nemesis = LiveNemesis(self._processes, say, self._count_in_flight)
         self._clients: list[_Client] = []
         self._in_flight = 0
         self._violation: TrialEnd | None = None
         self._began_s = 0.0
         self.kill = self._processes.kill
+        self.notices: list[str] = []  # for the user, after the run
 
     async def run(self) -> ChaosResult:
         """Start the processes, run the trial, and stop the processes. Raises `StartFailed` and `UserError`."""
@@ -288,6 +306,8 @@ class ChaosTrial:
         with (self._folder / HISTORY).open("w", buffering=1) as history:
             model = runner.model_of(self._topology)
             self._history = ClientHistory(time.monotonic_ns, model, self._on_violation, history.write)
+            self._account = TrialAccount(self._trial, self._history, self._on_violation)
+            self._live_account = ChaosAccount(self._account, self._processes, self._home)
             try:
                 await self._processes.start(STARTUP_S)
                 await self._run_phases()
@@ -299,7 +319,7 @@ class ChaosTrial:
                 for client in self._clients:
                     await client.close()
                 await self._processes.stop()
-        return self._result(outcome)
+        return self._with_account(self._result(outcome))
 
     async def _run_phases(self) -> None:
         """Run the workload under faults, heal, wait for progress, and judge. Raises `TrialEnd` unless all is well."""
@@ -309,6 +329,7 @@ class ChaosTrial:
         count = len(self._processes.nodes)
         self._say(f"ready: {count} nodes; {len(names)} clients of {trial.workload} begin")
         self._began_s = loop.time()
+        self._live_account.begin()
         playing = loop.create_task(self._nemesis.play(self._schedule))
         try:
             await self._wait(trial.for_ns, lambda: playing.done() and playing.exception() is not None)
@@ -331,7 +352,20 @@ class ChaosTrial:
             )
         if last := runner.last_client_of(self._topology, trial.clients):
             await self._run_last(last)
-        self._judge()
+        try:
+            self._judge()
+        except TrialEnd as end:
+            if end.verdict == "idle":
+                await self._await_stragglers()
+            raise
+        await self._await_stragglers()
+
+    async def _await_stragglers(self) -> None:
+        async def pause(span_ns: int) -> None:
+            self._use_book()
+            await asyncio.sleep(span_ns / 1e9)
+
+        await self._live_account.await_stragglers(self._trial.heal_ns, pause)
 
     async def _run_last(self, instance: Instance) -> None:
         """End the workload's clients, and run its `last_client` to its end. Raises `TrialEnd` if that is stuck."""
@@ -353,6 +387,7 @@ class ChaosTrial:
     def _add_client(self, instance: Instance) -> str:
         book = self._book()
         client = _Client(instance, book, self._folder, self._history.hear, self._topology)
+        give_witness(client.kernel, self._live_account.witness)
         self._clients.append(client)
         client.use_book(book)
         client.kernel.life.start()
@@ -368,13 +403,19 @@ class ChaosTrial:
         while loop.time() < end_s and not is_done():
             if self._violation is not None:
                 raise self._violation
-            book = self._book()
-            for client in self._clients:
-                client.use_book(book)
+            self._use_book()
             await asyncio.sleep(LOOK_S)
+
+    def _use_book(self) -> None:
+        book = self._book()
+        for client in self._clients:
+            client.use_book(book)
 
     # --- observing and judging
     def _on_process_event(self, event: str, name: str, state: str, because: str) -> None:
+        if event == "process" and state in ("restarting", "waiting", "gone"):
+            self._live_account.on_end(name, because, is_fault=name in self._nemesis.killed)
+            self._nemesis.killed.discard(name)
         if self._began_s and event != "fault":  # faults are logged by the nemesis
             passed_s = asyncio.get_running_loop().time() - self._began_s
             self._say(f"  {passed_s:.3f} s {event} {name} {state}: {because}")
@@ -387,8 +428,9 @@ class ChaosTrial:
         self._in_flight += self._history.in_flight
 
     def _check_logs(self) -> None:
-        """Give the failures of handlers from the processes' logs to the history. Raises at a violation."""
-        for event in _failures(self._folder.glob("*.jsonl")):
+        """Give the account the troubles so far, and the history the failures of handlers. Raises at a violation."""
+        self._live_account.read()
+        for event in _events(self._folder, "handler_failed"):
             self._history.hear(event["level"], event["node"], event["event"], event)
         if self._violation is not None:
             raise self._violation
@@ -420,6 +462,26 @@ class ChaosTrial:
             skipped=dict(sorted(self._nemesis.skipped.items())),
         )
 
+    def _with_account(self, result: ChaosResult) -> ChaosResult:
+        """Add the account of the run, whose processes have all ended, to its result."""
+        account = self._account
+        self._live_account.close(_events(self._folder, "process_crashed"))
+        has_passed = result.verdict in ("ok", "idle")
+        expectations = account.expectations()
+        if has_passed:
+            for fault, because in self._nemesis.missed.items() if self._topology.nemesis else ():
+                account.add_missed(fault, because)
+            account.add_aimless(self._topology)
+            for lack in expectations.lacks:
+                account.add(lack)
+        if has_passed and account.failure is not None:
+            result = msgspec.structs.replace(result, verdict="violation", rule=UNEXPLAINED)
+        troubles = account.troubles(result.rule, result.because)
+        if result.rule == UNEXPLAINED:
+            result = msgspec.structs.replace(result, because=troubles[0].sentence())
+        self.notices += (f"sim.allow: {each}" for each in account.expectations().unused(self._trial.allow, troubles))
+        return msgspec.structs.replace(result, unexplained=troubles)
+
 
 @contextlib.contextmanager
 def on_a_copy(home: Home, file: str) -> Iterator[tuple[Home, str]]:
@@ -447,10 +509,13 @@ def on_a_copy(home: Home, file: str) -> Iterator[tuple[Home, str]]:
         copy.release()
 
 
-def _failures(logs: Iterable[Path]) -> Iterator[dict[str, Any]]:
-    """Yield the `handler_failed` events of some logs. The last line of a killed process may be cut off."""
-    for path in sorted(logs):
+def _events(folder: Path, name: str) -> Iterator[dict[str, Any]]:
+    """Yield zactor's events of one name from the logs of a run. The last line of a killed process may be cut off."""
+    quoted = f'"{name}"'.encode()
+    for path in sorted(folder.glob("*.jsonl")):
         for line in path.read_bytes().splitlines():
-            if b'"handler_failed"' in line:
+            if quoted in line:
                 with contextlib.suppress(msgspec.DecodeError):
-                    yield msgspec.json.decode(line)
+                    event = msgspec.json.decode(line)
+                    if event["event"] == name and BY_USER not in event:
+                        yield event

@@ -93,7 +93,8 @@ def covering(topology: Topology, *, has_lines: bool = False) -> Iterator[CodeCov
             sys.settrace(_line_tracer(coverage.lines_run, files))
         yield coverage
     kinds = {kind for kind in places if kind in node_kinds or _has_run_own(kind, places[kind] & coverage.handlers_run)}
-    coverage.handlers = {place for kind in kinds for place in places[kind]}
+    bases = {base for kind in kinds for base in kind.__mro__[1:]} - node_kinds  # their other handlers are overridden
+    coverage.handlers = {place for kind in kinds - bases for place in places[kind]}
     if has_lines:
         left_out = _names_of_others(topology, kinds)
         for file in coverage.lines_run.keys() | files:

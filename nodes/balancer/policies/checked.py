@@ -211,7 +211,7 @@ class CheckedPolicy(Policy):
     def _raised(self, method: str, error: Exception) -> ActorFailed:
         place = place_of(error).removesuffix(": ")
         text = f"has raised {type(error).__name__}: {error}" + (f" ({place})" if place else "")
-        return self._bug(method, text, "".join(traceback.format_exception(error)))
+        return self._bug(method, text, error)
 
     def _returned(self, method: str, result: object, expected: str) -> ActorFailed:
         if not isinstance(result, _UNRUN):
@@ -220,7 +220,9 @@ class CheckedPolicy(Policy):
             result.close()  # else Python warns of a coroutine that was never awaited
         return self._bug(method, f"has returned a {type(result).__name__}, which never runs; write a plain `def`")
 
-    def _bug(self, method: str, text: str, detail: str = "") -> ActorFailed:
+    def _bug(self, method: str, text: str, cause: Exception | None = None) -> ActorFailed:
+        detail = "" if cause is None else "".join(traceback.format_exception(cause))
         error = ActorFailed(f"the policy {self.name}.{method} {text}", detail)
+        error.__cause__ = cause
         self._report(method, error)
         return error

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from zactor.actor import Actor
 from zactor.judges.history import Operation
+from zactor.judges.subjects import about
 from zactor.judges.verdict import Verdict
 
 from ..decree import Proposal
@@ -13,6 +14,7 @@ from ..quorums import Quorums
 from .actors import LessonAcceptor, LessonLearner
 
 
+@about(LessonLearner, LessonAcceptor)
 class OneValue:
     """An invariant: at most one value is chosen. Quorums are counted from the acceptors' states alone."""
 

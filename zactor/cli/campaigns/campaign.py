@@ -6,6 +6,9 @@ import sys
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from zactor.account.troubles import Trouble
 from zactor.cli.campaigns.failures import (
     FAILURES,
     bundles_of,
@@ -18,6 +21,7 @@ from zactor.cli.campaigns.failures import (
 )
 from zactor.cli.campaigns.seeds import SeedReport, name_of
 from zactor.cli.campaigns.summary import CampaignSummary, coverage_lines, reason_of
+from zactor.cli.campaigns.unexplained import CampaignAccount
 from zactor.cli.common import FAILED, OK, VIOLATION, say, shown
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
@@ -26,7 +30,9 @@ from zactor.home.folders import command_name
 from zactor.sim import runner
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.search.seed import DoubtfulFailure
+from zactor.sim.seen import UNEXPLAINED
 from zactor.topology.model import Topology
+from zactor.trials.causes import located
 from zactor.trials.recorded_sim import run_recorded
 
 MANY_SEEDS = 100
@@ -53,16 +59,43 @@ class Campaign:
         self._as_json = as_json
         self._shows_changes = not as_json  # only for the first failure, since that replays several actors
         self.summary = CampaignSummary()
+        self._account = CampaignAccount(runner.trial_of(topology))
+        self._held: SeedReport | None = None
+        self._trouble_bundles = 0
 
     def add_report(self, report: SeedReport) -> None:
-        """Print a seed's result, and keep its bundle if the seed failed."""
-        result = report.result
+        """Print a seed's result, and keep its bundle if the seed failed.
+
+        While the seeds lack something, such as any answer to a function, a passed seed waits for the next one. If none
+        comes, it bears that lack.
+        """
+        self.print_held()
+        self._account.add(report.result)
+        if self._account.unmet() and report.result.verdict not in FAILURES:
+            self._held = report
+        else:
+            self._print(report)
+
+    def print_held(self, *, is_last: bool = False) -> None:
+        """Print the seed that waits, if any."""
+        report = self._held
+        self._held = None
+        if report is not None:
+            self._print(report, self._account.as_last(report.result) if is_last else None)
+
+    def _print(self, report: SeedReport, shown_result: SeedResult | None = None) -> None:
+        result = shown_result or report.result
         self.summary.add(result, report.long_run)
         self.summary.tally.merge(report.tally)
         self.summary.coverage.merge(report.coverage)
         self.summary.novelty.add(report.reached)
         self.summary.lack = self.summary.lack or report.lack
-        print_result(result, as_json=self._as_json)
+        troubles = self._account.new_troubles(result)
+        print_result(result, as_json=self._as_json, troubles=troubles)
+        for trouble in troubles:
+            if trouble.has_happened and result.rule != UNEXPLAINED:
+                self._keep_trouble(report, trouble)
+        self._account.note_variables(report.variables)
         if report.warning and not self._has_warned:
             self._has_warned = True
             say(report.warning)
@@ -70,7 +103,7 @@ class Campaign:
             self._warn_of(doubt)
         for warning in result.warnings:
             self._warned.setdefault((warning.rule, warning.key), result.seed)
-        if result.verdict in FAILURES:
+        if report.result.verdict in FAILURES:  # no single run shows what a whole campaign lacks
             self._keep(report.plan, result)
         elif self._record == "full":
             say_recorded(result, self.bundles / name_of(result.seed))
@@ -92,6 +125,23 @@ class Campaign:
             say(f"seed {result.seed}: the bundle of that run cannot be written: {problem}")
             return
         say(f"seed {result.seed}: look at that run with: {command_name()} sim {shown(path)} --story")
+
+    @capture.listening(InTurns(is_simulated=True))
+    def _keep_trouble(self, report: SeedReport, trouble: Trouble) -> None:
+        """Write the bundle of a run that ends at a trouble as if that were a violation, and say so."""
+        seed = report.result.seed
+        plan = next((each for each in report.troubled if each.short_run == trouble.short_run), report.plan)
+        plan = replace(plan, fails_at=trouble.kind)
+        try:
+            result = located(self._topology, plan, runner.run(self._topology, plan))
+            if result.rule != UNEXPLAINED:
+                return  # a violation has ended the run at the same moment, and has a bundle of its own
+            self._trouble_bundles += 1
+            path = keep(self._topology, plan, result, self.bundles, f"-unexplained-{self._trouble_bundles}")
+        except (OSError, UserError) as problem:  # the seed has passed, so the campaign goes on
+            say(f"seed {seed}: the bundle of that run cannot be written: {problem}")
+            return
+        say(f"seed {seed}: repeat that trouble ({trouble.allow[0]}) with: {command_name()} sim {shown(path)} --story")
 
     @capture.listening(InTurns(is_simulated=True))
     def _keep(self, plan: SeedPlan, result: SeedResult) -> None:
@@ -128,7 +178,10 @@ class Campaign:
 
     def end(self) -> int:
         """Print the summary, and return the exit code. A single seed has no summary, but for watched lines."""
+        self.print_held(is_last=True)
         summary = self.summary
+        if summary.count:
+            self._account.say_unused()
         if not self._as_json and (summary.count > 1 or summary.coverage.lines):
             for line in summary.lines() if summary.count > 1 else coverage_lines(summary.coverage):
                 sys.stdout.write(f"{line}\n")
@@ -138,6 +191,8 @@ class Campaign:
                 for (rule, key), seed in self._warned.items()
             ]
             sys.stdout.write(f"warning: {'; '.join(finds)}\n")
+        for line in () if self._as_json else self._account.last_lines(summary.count):
+            sys.stdout.write(f"{line}\n")
         if any(summary.verdicts[word] for word in FAILURES):
             return VIOLATION
         if summary.count >= MANY_SEEDS and summary.never_seen():

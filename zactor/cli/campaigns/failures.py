@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import nullcontext
 from pathlib import Path
 
 import msgspec
 
+from zactor.account.troubles import Trouble
 from zactor.cli.campaigns.changes import (
     StoryChanges,
     is_of_invariant,
@@ -64,12 +65,12 @@ def keep(topology: Topology, plan: SeedPlan, result: SeedResult, folder: Path, e
     return path
 
 
-def print_result(result: SeedResult, *, as_json: bool) -> None:
-    """Print the result of a seed at once, also into a pipe."""
+def print_result(result: SeedResult, *, as_json: bool, troubles: Iterable[Trouble] | None = None) -> None:
+    """Print the result of a seed at once, also into a pipe. `troubles` is as in `line_of`."""
     if as_json:
-        print_json(result)
+        print_json(result.public())
     else:
-        sys.stdout.write(f"{line_of(result)}\n")
+        sys.stdout.write(f"{line_of(result, troubles)}\n")
     sys.stdout.flush()
 
 

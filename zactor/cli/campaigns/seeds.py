@@ -27,6 +27,7 @@ from zactor.sim.heap import START_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.search.seed import DoubtfulFailure, search
 from zactor.sim.search.storm import CuePair
+from zactor.sim.shared_variables import SharedVariable, VariableWatch
 from zactor.sim.spinning import SPIN_WARNINGS
 from zactor.sim.tally import Tally
 from zactor.sim.world import Log
@@ -64,7 +65,8 @@ class SeedReport(msgspec.Struct, frozen=True):
     """The outcome of a seed. `plan` is that of the run which has failed, if any.
 
     `long_run` is the result of the long run, whatever the short runs have found. `tally` is of the long run, `reached`
-    of the short runs, and `coverage` of all. `warning`, `doubts` and `lack` are those of `SeedOutcome`.
+    of the short runs, and `coverage` of all. `warning`, `doubts` and `lack` are those of `SeedOutcome`. `troubled` has
+    the plans of the runs that `result.unexplained` names, and `variables` are those that the long run has changed.
     """
 
     plan: SeedPlan
@@ -76,6 +78,8 @@ class SeedReport(msgspec.Struct, frozen=True):
     long_run: SeedResult | None = None
     doubts: tuple[DoubtfulFailure, ...] = ()
     lack: str = ""
+    troubled: tuple[SeedPlan, ...] = ()
+    variables: tuple[SharedVariable, ...] = ()
 
 
 def name_of(seed: int) -> str:
@@ -102,13 +106,28 @@ def run_seed(
     depth = DEEPER if options.deeper_from is not None and number >= options.deeper_from else 1
     light_depth = LIGHT_DEEPER if options.lighter_from is not None and number >= options.lighter_from else 1
     with covering(topology, has_lines=options.has_lines) as coverage:
+        watch = VariableWatch()
         long_run = run_shown(long_plan, tally)
-        plan, result, reached, warning, doubts, lack = search(topology, long_plan, long_run, depth, light_depth)
+        variables = tuple(watch.changed())
+        outcome = search(topology, long_plan, long_run, depth, light_depth)
+    plan = outcome.plan
     if plan.short_run and (listen or options.kept):
         if listen:
             listen((START_NS, "info", "search", "short_run", {"number": plan.short_run}))
         run_shown(plan)
-    return SeedReport(plan, located(topology, plan, result), tally, coverage, reached, warning, long_run, doubts, lack)
+    return SeedReport(
+        plan=plan,
+        result=located(topology, plan, outcome.result),
+        tally=tally,
+        coverage=coverage,
+        reached=outcome.reached,
+        warning=outcome.warning,
+        long_run=long_run,
+        doubts=outcome.doubts,
+        lack=outcome.lack,
+        troubled=(long_plan, plan, *outcome.troubled),
+        variables=variables,
+    )
 
 
 def in_this_process(

@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from zactor.account.troubles import Trouble
+from zactor.cli.campaigns.unexplained import trouble_lines, verdict_text
 from zactor.cli.common import shown
 from zactor.sim import runner
 from zactor.sim.failure import FailurePlace
@@ -19,9 +21,13 @@ from zactor.values.phrases import counted, plural
 from zactor.values.text import one_line
 
 
-def line_of(result: SeedResult) -> str:
-    """Format the result of a seed: one line, and further lines with the reason and the place of a failure."""
-    head = f"seed {result.seed:<4} {result.verdict:<9} {result.trace[:8]}  {result.events:>6} events"
+def line_of(result: SeedResult, troubles: Iterable[Trouble] | None = None) -> str:
+    """Format the result of a seed: one line, and further lines with the reason and the place of a failure.
+
+    Then come the `troubles`, which by default are all of the seed.
+    """
+    verdict = verdict_text(result.verdict, result.rule, result.unexplained)
+    head = f"seed {result.seed:<4} {verdict:<9} {result.trace[:8]}  {result.events:>6} events"
     kinds = len(runner.classes(result.acted))
     faults = sum(result.faults.values())
     head += f"  {result.operations:>5} {plural(result.operations, 'operation')}"
@@ -30,7 +36,9 @@ def line_of(result: SeedResult) -> str:
         head += f", in short run {result.short_run}"
     elif result.short_runs:
         head += f"; {counted(result.short_runs, 'short run')}"
-    return f"{head}\n{reason_of(result)}" if result.because else head
+    lines = [head, reason_of(result)] if result.because else [head]
+    lines += trouble_lines(result.unexplained if troubles is None else troubles, result.because)
+    return "\n".join(lines)
 
 
 def reason_of(result: SeedResult) -> str:

@@ -11,6 +11,7 @@ from typing import Annotated
 
 import typer
 
+from zactor.cli.campaigns.unexplained import SHOWN_MAX, count_line, trouble_lines, verdict_text
 from zactor.cli.common import (
     DEFAULT_FILE,
     FAILED,
@@ -33,6 +34,7 @@ from zactor.home.folders import Home, command_name, file_of
 from zactor.launchers.processes import StartFailed
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
+from zactor.sim.seen import UNEXPLAINED
 from zactor.topology.model import Topology
 from zactor.trials.chaos import ChaosResult, ChaosTrial, Say, on_a_copy
 
@@ -59,7 +61,7 @@ def chaos(
     topology = recorded(with_notices_said(given_file(file).load_to_run()), record)  # its workload runs here
     with quietly():
         runner.check(topology)
-    for warning in runner.trial_warnings(topology):
+    for warning in (*runner.trial_warnings(topology), *runner.judgeless_notices(runner.trial_of(topology))):
         say(warning)
     if runner.trial_of(topology).down:
         say("sim.down: only `zactor sim` keeps this limit; write a `nemesis` if more crashes would fail the trial")
@@ -111,16 +113,23 @@ async def _run(topology: Topology, home: Home, run: str, tell: Say) -> ChaosResu
             trial.kill()
 
     catch_signals(on_signal)
-    return await trial.run()
+    found = await trial.run()
+    for notice in trial.notices:
+        say(notice)
+    return found
 
 
 def _sum_up(topology: Topology, found: ChaosResult, folder: Path) -> None:
     faults = ", ".join(f"{count} {name}" for name, count in found.faults.items()) or "no faults"
     counts = f"{found.operations} operations, {found.in_flight} in flight when a fault came"
-    _show(f"{topology.name}: {found.verdict}  {counts}; {faults}")
+    _show(f"{topology.name}: {verdict_text(found.verdict, found.rule, found.unexplained)}  {counts}; {faults}")
     if found.because:
         _show(f"  {found.rule or found.verdict}: {found.because}")
-    if found.verdict in ("violation", "unknown"):
+    for line in trouble_lines(found.unexplained[:SHOWN_MAX], found.because):
+        _show(line)
+    if found.verdict in ("violation", "unknown") and found.rule != UNEXPLAINED:
         _show(f"judge it again with: {command_name()} judge {shown(Path(found.history))}")
-    if found.verdict != "ok":
+    if found.verdict != "ok" or any(each.has_happened for each in found.unexplained):
         _show(f"replay an actor with: {command_name()} replay NODE -r {shown(folder)}")
+    if found.unexplained:
+        _show(count_line(f"{len(found.unexplained)} unexplained", runner.trial_of(topology)))

@@ -170,9 +170,13 @@ def sim(
     except KeyboardInterrupt:
         campaign.end()
         raise typer.Exit(INTERRUPTED) from None
+    except UserError:
+        campaign.print_held()
+        raise
+    code = campaign.end()
     if not campaign.summary.count:
         raise UserError(f"--for {budget}: the time ran out before the first seed started")
-    raise typer.Exit(campaign.end())
+    raise typer.Exit(code)
 
 
 def _in_time(numbers: range, limit_s: float | None) -> Iterator[int]:
@@ -221,7 +225,7 @@ def _prepare(topology: Topology) -> None:
         )
     with quietly():
         runner.check(topology)
-    for warning in runner.trial_warnings(topology):
+    for warning in (*runner.trial_warnings(topology), *runner.judgeless_notices(runner.trial_of(topology))):
         say(warning)
 
 

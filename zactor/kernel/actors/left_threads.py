@@ -89,6 +89,8 @@ class LeftThreads:
             fields = {"function": thread.function, "error": type(error).__name__}
             fields["message_id"] = format_id(thread.requests[0].id)
             self._kernel.world.log("warning", thread.cell.name, "left_thread_failed", fields)
+            if self._hooks.witness is not None:
+                self._hooks.witness.raised(thread.cell.name, "in_thread", error)
         self._tell_all(thread.cell)
 
     def forget(self, cell: Cell) -> None:

@@ -45,7 +45,7 @@ from zactor.errors import (
 from zactor.kernel.actors.awaiting import advice_for
 from zactor.kernel.actors.dispatcher import Dispatcher
 from zactor.kernel.actors.raised import quoting
-from zactor.kernel.actors.stopping import KILLED, UNFINISHED
+from zactor.kernel.actors.stopping import KILLED, OWN_ENDS, UNFINISHED
 from zactor.kernel.actors.tasks import begin
 from zactor.kernel.actors.timing import label_of, time_handlers_of
 from zactor.kernel.addresses import Sharding
@@ -245,6 +245,8 @@ class Lifecycle:
         if kind._is_pooled:
             cell.dispatcher = Dispatcher(self._kernel, cell)
         self._kernel.cells[name] = cell
+        if (witness := self._kernel.hooks.witness) is not None:
+            witness.created(name)
         return cell
 
     def boot(self, cell: Cell) -> None:
@@ -371,6 +373,8 @@ class Lifecycle:
         if self._kernel.tap is not None:
             self._kernel.tap.input(cell, "cancel", ON_STOP.id)
         self._kernel.log("error", cell, "on_stop_cut_off", {})
+        if (witness := self._kernel.hooks.witness) is not None:
+            witness.erred(cell.name, "on_stop()", "did not end its on_stop in time")
         node = cell
         while node.parent is not None and node.parent in self.leaving:
             node = node.parent
@@ -427,6 +431,8 @@ class Lifecycle:
         cell.given = {}
         if "/" not in cell.name or cell.linked is not None:
             self._kernel.hooks.on_state(cell.name, "stopped", because)
+            if (witness := self._kernel.hooks.witness) is not None and because.startswith(OWN_ENDS):
+                witness.quit(cell.name)
             if cell in self._kernel.stopping.stops:
                 self._kernel.stopping.gone(cell)
         elif self.leaving and parent in self.leaving and not parent.children:
@@ -453,7 +459,7 @@ class Lifecycle:
 
     def _on_stop_failed(self, cell: Cell, error: BaseException) -> None:
         fields = {"error": Secret.masked(repr(error)) + _advice(error), "traceback": _rendered(error)}
-        self._kernel.log("error", cell, "on_stop_failed", fields)
+        self._kernel.log("error", cell, "on_stop_failed", fields, raised=error)
         text = f"{cell.name}: its on_stop raised {fields['error']}"
         self._kernel.hooks.on_unasked_failure(cell.name, type(error), text, fields["traceback"])
         if cell in self._kernel.stopping.stops:  # `_remove` reports the reason in `leaving`, also after a plain `def`
@@ -523,7 +529,7 @@ class Lifecycle:
         try:
             task.variables.run(task.coroutine.close)
         except FAILURES as problem:  # a `finally` that raises, or awaits
-            self._kernel.log("error", cell, "close_failed", {"error": repr(problem)})
+            self._kernel.log("error", cell, "close_failed", {"error": repr(problem)}, raised=problem)
         self._kernel.current = NOTHING
 
     # --- failure and restart
@@ -546,7 +552,7 @@ class Lifecycle:
                 self.refuse_turns(error)
                 cell.state = "stopping"
                 cell.held = True
-            self.end(cell, f"{cell.name}: the disk failed: {error}")
+            self.end(cell, f"{cell.name}: the disk failed: {error}", error)
         elif self._kernel.disk_failure is None:  # a restart or a stop would call hooks
             self._supervise(cell, mail, error, starting=where == "on_start")
 
@@ -586,7 +592,7 @@ class Lifecycle:
         fields: dict[str, object] = {"where": where, "message": shown_text(cell, mail.message)[:200]}
         if len(batch := mails_of(mail)) > 1:  # `message` is only the first, and any of them may be the cause
             fields |= {"batch_size": len(batch), "batch_ids": [format_id(each.id) for each in batch[:BATCH_IDS_MAX]]}
-        self._kernel.log("error", cell, "handler_failed", fields | {"error": text, "traceback": rendered})
+        self._kernel.log("error", cell, "handler_failed", fields | {"error": text, "traceback": rendered}, raised=error)
         if where != "child":  # the child has reported that failure
             report_handler_failure(cell, mail, error, where)
             if where != "handler" or not all(_is_awaited(each, is_asked) for each in batch):
@@ -617,7 +623,7 @@ class Lifecycle:
             directive = "restart"  # there is no object to go on with
         if directive == "restart" and starting and cell.durable is not None and isinstance(error, UserError):
             # The stored state does not fit the class, and no restart would change that.
-            self.end(cell, f"{cell.name} cannot start: {_reason(error)}")
+            self.end(cell, f"{cell.name} cannot start: {_reason(error)}", error)
             return
         self._kernel.log(
             "warning",
@@ -635,7 +641,7 @@ class Lifecycle:
                 self.stop_now(cell, f"{UNFINISHED}it failed during its stop: {_reason(error)}")
                 return
             if parent is None:
-                self.end(cell, f"{cell.name} failed: {decision.because}; the last error: {_reason(error)}")
+                self.end(cell, f"{cell.name} failed: {decision.because}; the last error: {_reason(error)}", error)
                 return
             self.stop_now(cell, FAILED + _reason(error))
             failure = ActorFailed(f"its child {cell.name} failed: {_reason(error)}")
@@ -680,9 +686,15 @@ class Lifecycle:
         self._kernel.disk_failure = error
         self._kernel.hooks.on_disk_failure()
 
-    def end(self, cell: Cell | None, because: str) -> None:
-        """Have this process end as failed, so that the launcher takes over. `cell` is the actor to blame, if any."""
+    def end(self, cell: Cell | None, because: str, cause: BaseException | None = None) -> None:
+        """Have this process end as failed, so that the launcher takes over. `cell` is the actor to blame, if any.
+
+        A `cause` explains the end to the witness: it is an error of the disk, or an exception that the witness knows.
+        """
         name = "" if cell is None else cell.name
+        if (witness := self._kernel.hooks.witness) is not None and cause is None:
+            blamed = name or self._kernel.process
+            witness.erred(blamed, blamed.partition("/")[0], "ended its process", because)
         self._kernel.world.log("error", name, "process_ends", {"because": because})
         if self._kernel.fatal is None:
             self._kernel.fatal = because

@@ -27,6 +27,7 @@ from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, ON_STOP, Cell, Mail
 from zactor.kernel.formats.timeline import FINISHED, HANDLER, HOLDING, SUSPENDED
 from zactor.kernel.tracing import enter
 from zactor.message import Envelope, Ref, format_id
+from zactor.world import Call, InThread
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -36,6 +37,9 @@ PROBE_NS = 20_000_000
 
 NO_ANSWERS = UNRUN | {Later}
 """The classes of the results of a plain `def` that are not sent to the asker."""
+
+_CALLS: dict[type, str] = {InThread: "in_thread", Call: "call"}
+"""The operations that run the user's code, with the methods of `Actor` that begin them."""
 
 
 def call(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail) -> None:
@@ -97,7 +101,7 @@ def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
     elif wait.notify is not None:
         _notify(kernel, cell, wait, wait.notify)
     elif wait.operation is not None and not wait.awaited and isinstance(wait.error, FAILURES):
-        _disk_failed(kernel, cell, wait.error)
+        _disk_failed(kernel, cell, wait.error, _CALLS.get(type(wait.operation), "on_disk_failed"))
     elif wait.target is not None and not wait.awaited and isinstance(wait.error, Refused):
         fields = {"error": str(wait.error), "by": wait.target.name, "message_id": format_id(wait.id)}
         kernel.world.log("info", cell.name, "refused", fields)  # not through the tap: older recordings lack it
@@ -150,12 +154,13 @@ def synced(kernel: Kernel, cell: Cell, write_id: int | None, error: BaseExceptio
     kernel.current = NOTHING
 
 
-def _disk_failed(kernel: Kernel, cell: Cell, error: Any) -> None:
+def _disk_failed(kernel: Kernel, cell: Cell, error: Any, where: str = "on_disk_failed") -> None:
+    """Give an error to `on_disk_failed`. `where` names the source of the error, in case the hook raises it again."""
     try:
         assert cell.actor is not None
         call_hook(cell, "on_disk_failed", error)
     except FAILURES as problem:
-        kernel.life.failed(cell, NOTHING, problem, "on_disk_failed")
+        kernel.life.failed(cell, NOTHING, problem, where if problem is error else "on_disk_failed")
 
 
 def begin(

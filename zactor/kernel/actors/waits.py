@@ -498,7 +498,7 @@ class Waits:
         self._kernel.settle(wait, value, error)
         if isinstance(error, DiskFailed):
             self._kernel.life.refuse_turns(error)
-            self._kernel.life.end(cell, f"{cell.name}: the disk failed: {error}")
+            self._kernel.life.end(cell, f"{cell.name}: the disk failed: {error}", error)
 
     def _synced(self, sync: _RunningSync, error: BaseException | None) -> None:
         cell = sync.cell
@@ -514,7 +514,7 @@ class Waits:
                 self._kernel.schedule(cell)
         if error is not None:
             self._kernel.life.refuse_turns(error)
-            self._kernel.life.end(cell, f"{cell.name}: a sync failed: {error}")
+            self._kernel.life.end(cell, f"{cell.name}: a sync failed: {error}", error)
         elif disk.wanted:
             self.commits.append(cell)
             if not self._kernel.armed:

@@ -277,7 +277,10 @@ def _answer_each(kernel: Kernel, cell: Cell, mails: list[Mail], elements: Sequen
         kernel.current = mail
         if not isinstance(element, BaseException):
             kernel.answer(cell, mail.ask, element, None)
-        elif mail.ask is not None:
+            continue
+        if kernel.hooks.witness is not None:
+            kernel.hooks.witness.raised(cell.name, _handler_name(cell, type(mail.message)), element)
+        if mail.ask is not None:
             kernel.answer(cell, mail.ask, None, _as_failure(cell, element))
         elif not isinstance(element, ActorFailed | ActorStopped):  # those were logged for the whole batch
             kernel.log("info", cell, "refused", {"error": str(element), "to": sender_name(mail)})
@@ -312,6 +315,13 @@ def _copied(cell: Cell, ask: Wait, value: object) -> tuple[object, BaseException
         return None, unsendable_answer(cell.name, problem, cell, message.__class__)
 
 
+def note_wrong_answer(kernel: Kernel, actor: str, kind: type | None, problem: object) -> None:
+    """Tell the witness that the answer to a message of the class `kind` cannot be sent, or cannot be read."""
+    if kernel.hooks.witness is not None and kind is not None:
+        what = f"gave an answer to {kind.__name__} that cannot reach the asker"
+        kernel.hooks.witness.erred(actor, kind.__name__, what, str(problem))
+
+
 def unsendable_answer(
     sender: str, problem: Exception, cell: Cell | None = None, kind: Any = None, value: object = None
 ) -> Failure:
@@ -323,6 +333,8 @@ def unsendable_answer(
     handler = "" if cell is None else _handler_name(cell, kind)
     reason = "it is a call that was not awaited; write `await` before the call" if isinstance(value, Wait) else problem
     text = unsendable_text(sender, reason)
+    if cell is not None:
+        note_wrong_answer(cell.kernel, sender, kind, reason)
     if isinstance(problem, TooLarge):
         return quoting(problem, TooLarge(text))
     if not handler:
@@ -349,6 +361,7 @@ def _converted(ask: Wait, value: Any) -> tuple[object, BaseException | None]:
             body, blobs = opaque_parts(ask.cell.kind, value.body, value.blobs)
             value = Opaque(name=value.name, body=body, blobs=blobs, load=value.load, layout=value.layout)
     except Exception as problem:
+        note_wrong_answer(ask.cell.kernel, ask.target.name if ask.target else "", type(ask.message), problem)
         return None, Unhandled(f"the answer of {ask.target and ask.target.name}: {problem}")
     return value, None
 
@@ -377,6 +390,8 @@ def answer_later(
 def dropped(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None) -> None:
     """Fail the ask of a `Later` that was dropped unanswered."""
     if ask is not None and cell.laters is not None and ask.id in cell.laters:
+        if kernel.hooks.witness is not None:
+            kernel.hooks.witness.erred(cell.name, "NeverAnswered", "dropped a Later without an answer")
         kernel.answer_later(cell, ask, None, NeverAnswered(f"{cell.name} dropped its Later of {format_id(ask.id)}"))
 
 

@@ -22,6 +22,7 @@ from msgspec import Raw, ValidationError
 
 from zactor.errors import ActorStopped, AskCycle, Failure, Forbidden, Overloaded, Unhandled
 from zactor.kernel.addresses import ROUTED, sort_in
+from zactor.kernel.asking.asks import note_wrong_answer
 from zactor.kernel.cell import MAILBOX_BYTES, SENT_FLAGS, Cell, Mail, RemoteAsk
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.rights import Rights
@@ -344,6 +345,7 @@ class IncomingMail:
         try:
             value = read_answer(kind, letter.body, bulk, name.removeprefix(REPLY), layout, owns_blobs=owns_blobs)
         except Exception as problem:
+            note_wrong_answer(self._kernel, wait.target.name, kind, problem)
             self._kernel.settle(wait, None, Unhandled(f"the answer of {wait.target.name}: {problem}"))
         else:
             self._kernel.settle(wait, value, None)

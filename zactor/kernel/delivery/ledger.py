@@ -76,6 +76,10 @@ def _chain_before(ask: Wait | RemoteAsk | Letter) -> Chain:
     return chain_of(ask)[:-1]
 
 
+def _short_name(wire: str) -> str:
+    return wire.partition(MARK)[0].rpartition(".")[2]
+
+
 def sent_again(asks: Iterable[Wait], lanes: Sequence[Lane]) -> int:
     """Return how many of these asks were in flight in the lanes of a lost session, and will be sent again.
 
@@ -133,7 +137,7 @@ class DeadLetterCounts:
         return self._kernel.next_id()
 
     # --- counting and logging
-    def add_mail(self, reason: str, mail: Mail, target: str) -> None:
+    def add_mail(self, reason: str, mail: Mail, target: str, error: BaseException | None = None) -> None:
         """Count one dead letter. Log the letter by itself, or in a sum if there are many of that reason."""
         kernel = self._kernel
         wire = getattr(mail.message, "wire", "")
@@ -141,10 +145,12 @@ class DeadLetterCounts:
             kernel.dead[TAKEN_BACK] += 1
             return
         name = shown_name(mail.message)
+        if kernel.hooks.witness is not None:
+            kernel.hooks.witness.undelivered(reason, name, sender_name(mail) or "", target, 1, str(error or ""))
         count = kernel.dead[reason] + 1
         is_power_of_two = count.bit_count() == 1
         if count > LOUD_DEAD_LETTERS and not is_power_of_two:
-            self.add(reason, name, sender_name(mail) or "", target, mail.id)
+            self._sum_up(reason, name, sender_name(mail) or "", target, mail.id, 1)
             return
         self.flush()  # the counts in the log must only grow
         kernel.dead[reason] += 1
@@ -163,6 +169,11 @@ class DeadLetterCounts:
 
     def add(self, reason: str, kind: str, sender: str, target: str, number: int, count: int = 1) -> None:
         """Count dead letters. `number` is the id of the last one."""
+        if self._kernel.hooks.witness is not None:
+            self._kernel.hooks.witness.undelivered(reason, _short_name(kind), sender, target, count)
+        self._sum_up(reason, kind, sender, target, number, count)
+
+    def _sum_up(self, reason: str, kind: str, sender: str, target: str, number: int, count: int) -> None:
         self._kernel.dead[reason] += count
         if self.is_on and reason != TAKEN_BACK:
             group = reason, kind, sender, target
@@ -227,7 +238,7 @@ class DeadLetterCounts:
             totals[reason] -= count
         for (reason, kind, sender, target), (count, number) in sums.items():
             totals[reason] += count
-            names = {"message": kind.partition(MARK)[0].rpartition(".")[2], "sender": sender, "target": target}
+            names = {"message": _short_name(kind), "sender": sender, "target": target}
             numbers = {"id": format_id(number), "more": count, "count": totals[reason]}
             kernel.world.log(self.level(reason, target), target, "dead_letters", {"reason": reason, **names, **numbers})
         self._tell_owner()

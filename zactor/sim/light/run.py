@@ -96,6 +96,9 @@ class LightRun(TrialRun):
         self._sim.wakings_max += SETTLING_EVENTS_MAX
         super()._settle()
 
+    def _await_stragglers(self) -> None:
+        """Wait for nothing: a light run mostly ends in the midst of its faults, and the wait would double its cost."""
+
     def _step(self, end_ns: int) -> None:
         self._run_until(end_ns)
         if self._sim.wakings >= self._sim.wakings_max:

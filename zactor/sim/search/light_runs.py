@@ -63,7 +63,7 @@ class LightRuns:
         self.has_datagrams = False
 
     def run(self, number: int, *, starts_calmly: bool, listen: Callable[[Log], None] | None = None) -> ShortRun:
-        """Draw the light run `number`, and run it. Its plan has the faults only after a failure, or with `listen`.
+        """Draw the light run `number`, and run it. Its plan has the faults only after a trouble, or with `listen`.
 
         With `starts_calmly`, the run begins as each long run does.
         """
@@ -114,7 +114,7 @@ class LightRuns:
         if is_first and result.operations < WARM_ANSWERS and not result.has_ended:
             self._warming_chance = 70
         self.has_datagrams |= any(world.udp_ports for world in sim.worlds)
-        if result.verdict in ("violation", "stuck") or listen is not None:
+        if result.verdict in ("violation", "stuck") or result.unexplained or listen is not None:
             plan = _with_faults(run.plan, adversary.faults(), sim.now_ns - adversary.began_ns)
         cost = (result.events + START_EVENTS * len(sim.worlds)) * COST_PERCENT // 100
         self._cost += cost

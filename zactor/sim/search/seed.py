@@ -3,6 +3,9 @@
 The short runs are light runs where the topology allows that. The budget counts events and not seconds, so a seed has
 the same outcome on every computer. A failure counts only if an ordinary run of its plan shows it, too. Unless the
 trial is strict, it must be a violation that passes `rule.py`, and other failures are warnings.
+
+A trouble in the account of a short run is reported if an ordinary run shows it, too. That run is outside of the budget,
+so that a seed has the same short runs whatever its account has.
 """
 
 from __future__ import annotations
@@ -12,13 +15,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from zactor.account.expectations import Expectations
+from zactor.account.troubles import Trouble, merged
 from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.sim.bounds import tiny
 from zactor.sim.escapes import guarded
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.light.run import lack_of, light_bounds
-from zactor.sim.runner import SeedPlan, SeedResult, SeedWarning
+from zactor.sim.runner import CHECK_FAILED, SeedPlan, SeedResult, SeedWarning
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.outages import draw_outage
 from zactor.sim.search.rule import Failed, counting_run, is_find
@@ -26,6 +31,7 @@ from zactor.sim.search.set_up import has_set_up
 from zactor.sim.search.short_runs import ShortRun, run_short
 from zactor.sim.search.storm import CuePair
 from zactor.sim.search.ticking import ticking_clocks
+from zactor.sim.seen import UNEXPLAINED
 from zactor.sim.shrink import is_same_failure
 from zactor.topology.model import Topology
 
@@ -83,7 +89,7 @@ class SeedOutcome(NamedTuple):
     """The run that stands for a seed: a short run that has failed, or else the long run.
 
     `reached` is of all short runs. `warning` says why these have ended early, if they have. `lack` says why they were
-    no light runs, if some were not.
+    no light runs, if some were not. `troubled` has the plans of the short runs that have added to `result.unexplained`.
     """
 
     plan: SeedPlan
@@ -92,6 +98,7 @@ class SeedOutcome(NamedTuple):
     warning: str = ""
     doubts: tuple[DoubtfulFailure, ...] = ()
     lack: str = ""
+    troubled: tuple[SeedPlan, ...] = ()
 
 
 def search(
@@ -123,7 +130,11 @@ def search(
     elif result.has_ended and result.verdict == "idle" and runs.count_together():
         result = replace(result, verdict="ok", because="")
     result = replace(result, short_runs=runs.count, warnings=tuple(each.warning() for each in runs.doubts.values()))
-    return SeedOutcome(plan, result, frozenset(runs.reached), warning, tuple(runs.doubts.values()), runs.lack)
+    own = result.unexplained if failed is not None else ()  # the trouble that has failed a run stays the first
+    further = (each for each in runs.troubles.values() if all(each.kind != known.kind for known in own))
+    result = replace(result, unexplained=merged((*own, *further)), expectations=runs.expectations)
+    doubts = tuple(runs.doubts.values())
+    return SeedOutcome(plan, result, frozenset(runs.reached), warning, doubts, runs.lack, tuple(runs.troubled))
 
 
 class _ShortRuns:
@@ -151,6 +162,10 @@ class _ShortRuns:
         self.count = 0
         self.reached: set[CuePair] = set()
         self.doubts: dict[str, DoubtfulFailure] = {}  # the first of each sort
+        self.troubles: dict[str, Trouble] = {each.kind: each for each in long_run.unexplained}
+        self.troubled: list[SeedPlan] = []
+        self.expectations = Expectations()
+        self._add_expectations(long_run)
 
     def has_more(self, budget: int) -> bool:
         """Return whether at least half of a usual run fits into the budget, or the seed needs more runs to count."""
@@ -183,9 +198,10 @@ class _ShortRuns:
             return None
         self.count += 1
         result = self._run(plan)
+        self._add_troubles(plan, result)
         if not self._is_failure(result):
             return None
-        if self._trial.strict:
+        if self._trial.strict or result.rule == UNEXPLAINED:
             return plan, result
         self._doubt(plan, result, NEEDS_SHORT_FAULTS)
         return None
@@ -202,6 +218,10 @@ class _ShortRuns:
         self._in_flight += short.result.in_flight
         self._acted.update(short.result.acted)
         self.reached |= short.reached
+        self._add_expectations(short.result)
+        if not self._is_failure(short.result):
+            self._confirm_troubles(short)
+        _stop_at_failed_check(short.result)
         if not self._is_failure(short.result) or self._vain_checks[short.result.rule] >= VAIN_CHECKS_MAX:
             return None
         plan = short.plan
@@ -217,8 +237,9 @@ class _ShortRuns:
             self._light.stops_clients = False
             self._doubt(plan, result, NEEDS_TRAFFIC, "settles_at_rest")
             return None
-        if trial.strict:
+        if trial.strict or result.rule == UNEXPLAINED:
             return plan, result
+        self._add_troubles(plan, result)
         if result.verdict == "stuck":
             self._vain_checks[result.rule] = VAIN_CHECKS_MAX
             self._doubt(plan, result, NEEDS_CALM_TO_RECOVER)
@@ -230,10 +251,10 @@ class _ShortRuns:
             self._doubt(plan, result, NEEDS_LONG_RUN)
         return failed
 
-    def _needs_standing_clocks(self, plan: SeedPlan, result: SeedResult) -> bool:
+    def _needs_standing_clocks(self, plan: SeedPlan, result: SeedResult, *, is_paid: bool = True) -> bool:
         for keeps_lead in (False, True):
             with ticking_clocks(keeps_lead=keeps_lead):
-                if is_same_failure(self._run(plan), result):
+                if is_same_failure(self._run(plan) if is_paid else runner.run(self._topology, plan), result):
                     return False
         return True
 
@@ -249,4 +270,42 @@ class _ShortRuns:
     def _run(self, plan: SeedPlan) -> SeedResult:
         result = runner.run(self._topology, plan)
         self._spent += result.events
+        if result.rule == CHECK_FAILED:
+            self._add_troubles(plan, result)
+        _stop_at_failed_check(result)
         return result
+
+    # --- the accounts of the runs
+    def _add_expectations(self, result: SeedResult) -> None:
+        if result.expectations:
+            self.expectations.merge(result.expectations)
+
+    def _confirm_troubles(self, short: ShortRun) -> None:
+        """Repeat a short run with a new kind of trouble as an ordinary run, and keep the troubles of that run."""
+        new = [each.kind for each in short.result.unexplained if each.kind not in self.troubles]
+        if any(self._vain_checks[kind] < VAIN_CHECKS_MAX for kind in new):
+            self._vain_checks.update(new)
+            result = runner.run(self._topology, short.plan)
+            is_doubtful = short.plan.knobs.is_instant and self._only_if_clocks_stand(short.plan, result)
+            if not is_doubtful:
+                self._add_troubles(short.plan, result)
+
+    def _only_if_clocks_stand(self, plan: SeedPlan, result: SeedResult) -> bool:
+        """Return whether a new trouble of a run may be due to the clocks of a light run, which stand still."""
+        new = next((each.kind for each in result.unexplained if each.kind not in self.troubles), None)
+        if new is None:
+            return False
+        failing = replace(plan, fails_at=new)
+        return self._needs_standing_clocks(failing, runner.run(self._topology, failing), is_paid=False)
+
+    def _add_troubles(self, plan: SeedPlan, result: SeedResult) -> None:
+        new = {each.kind: each for each in result.unexplained if each.kind not in self.troubles}
+        if new:
+            self.troubles |= new
+            self.troubled.append(plan)
+
+
+def _stop_at_failed_check(result: SeedResult) -> None:
+    """Raise `UserError` if a judge or an invariant has raised: further short runs would only meet that again."""
+    if result.rule == CHECK_FAILED:
+        raise UserError(result.because)

@@ -153,6 +153,10 @@ def serve_ask(context: Any, ask: DurableAsk, passing: type[Failure]) -> Failure 
     except Unhandled as problem:
         kept = None
         error = problem
+        if (witness := context.cell.witness) is not None:
+            witness.undelivered(
+                "unhandled", ask.message.wire.rpartition(".")[2], ask.asker, context.name, 1, str(error)
+            )
     else:
         context.asker = ask
         _, kept, error = context.handle(context.cell.kind._durability.handlers[type(message)], message, is_asked=True)

@@ -63,6 +63,8 @@ class RetryAfter(Exception):
         hold_key: Whether other steps with the same `limit` argument wait, too.
     """
 
+    _is_refusal = True  # the account of a trial takes it for an answer of the outside world, and not for a bug
+
     when: TimeSpan | datetime | str | None = None
     """The argument `when`, unchanged. It says when the next attempt may begin."""
     hold_key: bool = False

@@ -19,7 +19,7 @@ from __future__ import annotations
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.errors import Corrupt, DiskFull
+from zactor.errors import Corrupt, DiskFailed, DiskFull, Refused
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.timeline import SYNC, note_wait
 from zactor.kernel.scheduler import Kernel
@@ -148,7 +148,8 @@ class DurableStore(Actor):
             name = Corrupt.__name__ if isinstance(error, Corrupt) else type(error).__name__
             if isinstance(error, LostEnd):
                 hint = f"; {choices_when_alone()}"
-            cell.kernel.life.end(cell, f"state/{cell.folder}: {name}: {error}{hint}")
+            cause = error if isinstance(error, Refused | DiskFailed) else None
+            cell.kernel.life.end(cell, f"state/{cell.folder}: {name}: {error}{hint}", cause)
 
     def on_stop(self) -> None:
         """Write the records that wait, so that a stop loses no message that was handled."""

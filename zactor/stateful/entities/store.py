@@ -9,7 +9,7 @@ in the caller's turn. The callee therefore only notes the work, and uses `wake` 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from enum import IntEnum
 from typing import Protocol, TypeAlias, cast
 
@@ -95,6 +95,9 @@ class ShardStore(Protocol):
 
         Raises `NotCached`, and `Corrupt` if a needed block is damaged.
         """
+
+    def committed_rows(self, read_file: Callable[[Actor, str], bytes]) -> Iterator[tuple[bytes, bytes]]:
+        """Yield all committed rows, for a test that can read the copy's files itself. Raises `Corrupt`."""
 
     def fetch(self, miss: NotCached, done: Callable[[], None]) -> None:
         """Load the blocks that a `scan` has missed, until `release`. The next `scan` may miss other blocks."""

@@ -219,6 +219,8 @@ class RunState:
         trace = "" if error is None else Secret.masked("".join(traceback.format_exception(error)))
         kind = Exception if error is None else type(error)
         report_unasked_failure(self.context.cell, name, kind, f"{name} is parked: {self.header.error}", trace)
+        if isinstance(error, RunDiffers) and (witness := self.context.cell.witness) is not None:
+            witness.erred(name, "RunDiffers", "is parked", self.header.error)  # its log event has no exception
 
     def park_for(self, differs: RunDiffers) -> None:
         """Park the run for a difference between code and history."""

@@ -1,0 +1,229 @@
+"""A stage keeps an account, which pytest shows in its summary or turns into a failure."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from zactor import Actor, ActorFailed, Message, Ref, method, on
+from zactor.judges import about
+from zactor.testing import Simulated, unexplained
+from zactor.testing.stage import in_virtual_time
+
+worlds = pytest.mark.parametrize("world", [in_virtual_time, lambda: Simulated(1)], ids=["virtual", "simulated"])
+
+
+class Burnt(Exception):
+    pass
+
+
+class Stray(Message[None]):
+    pass
+
+
+class Oven(Actor):
+    @method
+    def burn(self) -> None:
+        raise Burnt("the cake")
+
+    @method
+    def forget(self) -> None:
+        return self.later()
+
+    @method
+    def weigh(self) -> int:
+        return "heavy"
+
+    @method
+    def serve(self) -> object:
+        return lambda: None
+
+    @method
+    async def wait(self, seconds: float) -> None:
+        await self.sleep(seconds)
+
+    @method
+    def leave(self) -> None:
+        self.stop()
+
+    @method
+    def vanish(self) -> None:
+        os._exit(0)
+
+    @method
+    def aside(self) -> None:
+        self.in_thread(int, "cake")
+
+    @on(batch=5)
+    def strays(self, messages: list[Stray]) -> list[None]:
+        return [Burnt("one of them") for _ in messages]
+
+
+class Baker(Actor):
+    oven: Ref[Oven]
+
+
+@pytest.fixture(autouse=True)
+def failing(monkeypatch):
+    monkeypatch.setattr(unexplained, "mode", "fail")
+
+
+def troubles_of(world, act):
+    try:
+        with world() as stage:
+            stage.add("oven", Oven)
+            stage.settle()
+            act(stage)
+            stage.run(0.5)
+    except AssertionError as error:
+        return str(error)
+    return ""
+
+
+@worlds
+@pytest.mark.parametrize(
+    ("message", "expected"),
+    [
+        (Oven.burn(), "oven raised Burnt"),
+        (Oven.forget(), "oven dropped a Later without an answer"),
+        (Oven.weigh(), "oven gave an answer to weigh that cannot reach the asker"),
+        (Oven.serve(), "oven gave an answer to serve that cannot reach the asker"),
+        (Oven.aside(), "oven raised ValueError"),
+        (Stray(), "oven raised Burnt"),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_a_mistake_is_reported_although_nobody_awaits_its_ask(world, message, expected):
+    assert expected in troubles_of(world, lambda stage: stage.start_ask("oven", message))
+
+
+@worlds
+def test_an_exception_that_the_test_has_got_counts_unless_it_is_allowed(world):
+    def ask(stage):
+        with pytest.raises(ActorFailed):
+            stage.ask("oven", Oven.burn())
+
+    assert "call allow_failures(Burnt) of the stage" in troubles_of(world, ask)
+    assert troubles_of(world, lambda stage: (ask(stage), stage.allow_failures(Burnt))) == ""
+    assert troubles_of(world, lambda stage: (stage.allow_failures(Burnt, "baker"), ask(stage))) != ""
+    assert troubles_of(world, lambda stage: (stage.allow_failures(KeyError), ask(stage))) != ""
+
+
+@worlds
+@pytest.mark.parametrize(("seconds", "is_reported"), [(50, False), (70, True)])
+def test_a_handler_has_a_minute_to_let_go_of_its_mailbox(world, seconds, is_reported):
+    found = troubles_of(world, lambda stage: stage.tell("oven", Oven.wait(seconds=seconds)))
+
+    assert ("oven keeps its mailbox shut in Oven.wait()" in found) == is_reported
+
+
+@worlds
+def test_a_node_may_stop_by_itself_if_nobody_needs_it_afterwards(world):
+    def leave(stage):
+        stage.ask("oven", Oven.leave())
+        stage.run(1.0)
+
+    assert troubles_of(world, leave) == ""
+    found = troubles_of(world, lambda stage: (leave(stage), stage.tell("oven", Oven.burn())))
+    assert "oven has stopped by itself" in found
+
+
+@pytest.mark.parametrize("fault", [lambda stage: stage.kill("oven", stay=True), lambda stage: stage.pause("oven")])
+def test_a_node_that_the_test_keeps_away_is_no_straggler(fault):
+    def act(stage):
+        stage.tell("oven", Oven.wait(seconds=5))
+        stage.run(1.0)
+        fault(stage)
+
+    assert troubles_of(lambda: Simulated(1), act) == ""
+
+
+def test_os_exit_fails_the_actor_and_does_not_end_pytest():
+    assert "SystemExit" in troubles_of(in_virtual_time, lambda stage: stage.tell("oven", Oven.vanish()))
+
+
+def test_the_error_of_an_unawaited_thread_is_logged_under_that_name(virtual):
+    virtual.tell(virtual.add("oven", Oven), Oven.aside())
+
+    virtual.expect_failure(ValueError)
+
+    assert [each["where"] for each in virtual.logged("handler_failed")] == ["in_thread"]
+
+
+@pytest.mark.parametrize(
+    "use", [lambda stage, name: stage.logged("baked", name), lambda stage, name: stage.subscribe(stage.probe(), name)]
+)
+def test_a_misspelt_node_is_reported(use):
+    assert "'ovne', and there is no such actor. Did you mean 'oven'?" in troubles_of(
+        in_virtual_time, lambda stage: use(stage, "ovne")
+    )
+    assert troubles_of(in_virtual_time, lambda stage: use(stage, "oven")) == ""
+
+
+@pytest.mark.parametrize(("kind", "expected"), [(Oven, ""), (Baker, "has seen no Baker"), ("raft.peer", "no RaftPeer")])
+def test_an_invariant_must_see_its_class(kind, expected):
+    found = troubles_of(in_virtual_time, lambda stage: stage.add_invariant(about(kind)(lambda actors: None)))
+
+    assert expected in found
+    assert bool(found) == bool(expected)
+
+
+def test_about_refuses_what_is_no_class_of_actors():
+    with pytest.raises(TypeError, match="takes classes of actors"):
+        about(lambda actors: None)
+
+
+PROJECT = """
+from zactor import Actor, method
+
+class Oven(Actor):
+    @method
+    def burn(self) -> None:
+        raise OverflowError("too hot")
+
+    @method
+    async def wait(self) -> None:
+        await self.sleep(30)
+
+def test_one(virtual):
+    virtual.start_ask(virtual.add("oven", Oven), Oven.burn())
+    virtual.settle()
+
+def test_two(simulated):
+    test_one(simulated)
+
+def test_slow(virtual):
+    virtual.tell(virtual.add("oven", Oven), Oven.wait())
+    virtual.settle()
+"""
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("more", [(), ("-o", "zactor_strict=true", "-W", "error")])
+def test_by_default_the_summary_has_each_kind_once_and_all_tests_pass(pytester, more):
+    pytester.makepyfile(test_ovens=PROJECT)
+
+    result = pytester.runpytest(*more)
+
+    result.assert_outcomes(passed=3, warnings=0)
+    result.stdout.fnmatch_lines(
+        [
+            "*zactor: unexplained*",
+            "test_ovens.py::test_one and 1 other test",
+            "  unexplained: oven raised OverflowError at * in Oven.burn() (test_ovens.py:6): too hot",
+            "    if that is meant, call allow_failures(OverflowError) of the stage",
+            "test_ovens.py::test_slow",
+            "  unexplained: oven keeps its mailbox shut in Oven.wait()*",
+            "2 unexplained; with the setting `zactor_unexplained = fail`, such a test fails",
+        ]
+    )
+
+
+@pytest.mark.costly
+def test_the_setting_fails_tests_or_hides_the_summary_and_refuses_other_words(pytester):
+    pytester.makepyfile(test_ovens=PROJECT)
+
+    pytester.runpytest("-o", "zactor_unexplained=fail").assert_outcomes(passed=1, failed=2)
+    pytester.runpytest("-o", "zactor_unexplained=ignore").stdout.no_fnmatch_line("*OverflowError*")
+    pytester.runpytest("-o", "zactor_unexplained=true").stderr.fnmatch_lines(["*must be report, fail or ignore*"])

@@ -1,0 +1,301 @@
+"""`zactor sim` shows what is unexplained beside the verdict, and one key makes that fail."""
+
+from __future__ import annotations
+
+import json
+from itertools import count
+
+import pytest
+
+from zactor.cli.main import run as zactor
+from zactor.plugins import registry
+
+pytestmark = pytest.mark.costly
+
+SOURCE = """
+import json
+from collections import defaultdict
+
+from zactor import Actor, Failure, Refused, Ref, Workload, method
+from zactor.judges import about
+
+CACHE = defaultdict(list)
+CONSTANT = {"a": [float("nan")]}
+
+
+class Touchy:
+    def __eq__(self, other):
+        raise AssertionError("compared")
+
+    def __getattr__(self, name):
+        raise AttributeError(name) if name.startswith("__") else AssertionError("read")
+
+
+TOUCHY = Touchy()
+
+
+class Parser(Actor):
+    bug: str = ""
+    count: int = 0
+    totals = [0]
+
+    @method
+    def parse(self) -> None:
+        self.count += 1
+        if self.count == 5 and self.bug == "json":
+            json.loads("")
+        if self.count == 5 and self.bug == "key":
+            {}["term"]
+        if self.count == 5 and self.bug == "wrapped":
+            raise RuntimeError("gave up") from Refused()
+        if self.bug == "variables":
+            CACHE["a"].append(1)
+            Parser.totals[0] += 1
+            TOUCHY.__dict__["calls"] = self.count
+
+    @method
+    def write(self) -> None:
+        if self.bug == "refuses":
+            raise Refused("no")
+
+    @method
+    def late(self) -> None:
+        if self.bug == "late":
+            raise OverflowError("a client has joined late")
+
+
+class Other(Actor):
+    pass
+
+
+class User(Workload):
+    parser: Ref[Parser]
+
+    async def run(self) -> None:
+        while True:
+            for function in ("parse", "write"):
+                operation = self.invoke(function)
+                try:
+                    self.answered(operation, await self.ask(self.parser, getattr(Parser, function)()))
+                except Failure as failure:
+                    self.unknown(operation, failure)
+            if self.number and self.now_ns() - self.began_ns < 1e8 and self.is_alone:
+                self.tell(self.parser, Parser.late())
+            await self.sleep(0.2)
+
+    def on_start(self) -> None:
+        super().on_start()
+        self.began_ns = self.now_ns()
+        self.is_alone = self._cell.kernel.world.sim.knobs.is_instant  # true only in the short runs of a seed
+
+
+@about(Other)
+def of_others(actors):
+    return None
+
+
+def asserting(actors):
+    assert not any(each._cell.kernel.world.sim.knobs.is_instant for each in actors.values()), "in a short run"
+"""
+
+FAULTS = "{at: 2s, do: slow, between: [parser, '*'], by: 20ms, for: 3s}, {at: 6s, do: pause, node: parser, for: 1s}"
+FAULTS += ", {at: 9s, do: kill, node: parser}"
+
+_numbers = count()
+
+
+@pytest.fixture
+def sim(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    module = f"parsing_{next(_numbers)}"
+    (tmp_path / f"{module}.py").write_text(SOURCE)
+
+    def run(*words, bug="", keys="", faults=FAULTS):
+        nemesis = f"nemesis: [{faults}]" if faults else ""
+        (tmp_path / "t.yaml").write_text(
+            f"name: t\nnodes: {{parser: {{kind: ./{module}.py:Parser, settings: {{bug: '{bug}'}}}}}}\n"
+            f"sim: {{workload: ./{module}.py:User, {keys.replace('FILE', f'./{module}.py')}}}\n{nemesis}\n"
+        )
+        code = zactor(["sim", *(words or ("t.yaml", "--seed", "1")), "--record", "off"])
+        return code, *capsys.readouterr()
+
+    return run
+
+
+def rows(sim, *words, **named):
+    code, out, _ = sim("t.yaml", "--json", *(words or ("--seed", "1")), **named)
+    return code, [json.loads(line) for line in out.splitlines()]
+
+
+def test_a_correct_trial_has_no_report(sim):
+    code, out, errors = sim(keys="unexplained: fail, judges: [FILE:asserting]")
+
+    assert (code, errors) == (0, "")
+    assert out.startswith("seed 1    ok        ")
+    assert len(out.splitlines()) == 1
+
+
+def test_a_kind_takes_three_lines_however_many_seeds_have_it_and_the_last_line_has_the_count(sim):
+    code, out, errors = sim("t.yaml", "--seeds", "1..3", bug="json")
+
+    assert code == 0
+    assert out.count(" ok, 1 unexplained ") == 3
+    assert sum("JSONDecodeError" in line for line in (out + errors).splitlines()) == 3
+    assert out.splitlines()[-1].startswith("1 unexplained, in 3 of 3 seeds")
+
+
+def test_json_gains_a_field_and_the_seed_keeps_its_hash_with_and_without_allow(sim):
+    _, [reported] = rows(sim, bug="json")
+    _, [allowed] = rows(sim, bug="json", keys="unexplained: fail, allow: [JSONDecodeError]")
+
+    [trouble] = reported.pop("unexplained")
+    assert (trouble["sort"], trouble["actor"], trouble["allow"][0]) == ("exception", "parser", "JSONDecodeError")
+    assert allowed.pop("unexplained") == []
+    assert reported == allowed
+    assert (reported["verdict"], reported["warnings"]) == ("ok", [])
+    assert "expectations" not in reported
+
+
+def test_the_bundle_of_an_exception_ends_there_shrinks_and_knows_the_fix(sim, tmp_path):
+    sim(bug="json")
+    [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
+    assert json.loads(bundle.read_text())["zactor_bundle"] == 4
+
+    code, out, errors = sim(str(bundle), "--shrink", "--story", bug="json")
+
+    assert code == 3
+    assert "unexplained: parser raised JSONDecodeError at " in out
+    assert "in parser, after parse() from @client-" in out
+    assert "still happens" in errors
+    assert json.loads(bundle.read_text())["plan"]["faults"] == []
+    bundle.write_text(bundle.read_text().replace("bug: 'json'", "bug: ''"))
+    assert sim(str(bundle))[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("bug", "keys", "rule"),
+    [
+        ("json", "strict: true", ""),
+        ("json", "unexplained: fail", "unexplained"),
+        ("key", "", "mistake"),
+        ("key", "unexplained: fail", "unexplained"),
+        ("key", "allow: [KeyError]", ""),
+        ("key", "allow: [IndexError]", "mistake"),
+        ("key", "unexplained: fail, allow: [Parser.parse()]", ""),
+        ("wrapped", "", "mistake"),
+        ("wrapped", "unexplained: fail", ""),
+    ],
+)
+def test_the_sixteen_names_decide_only_without_the_key(sim, bug, keys, rule):
+    code, [row] = rows(sim, bug=bug, keys=keys)
+
+    assert (code, row["rule"]) == (3 if rule else 0, rule)
+
+
+def test_a_wrong_value_of_the_key_is_refused(sim):
+    code, _, errors = sim(keys="unexplained: true")
+
+    assert code == 2
+    assert "sim.unexplained: expected report or fail, found true" in errors
+
+
+def test_an_entry_that_has_allowed_nothing_is_named_with_a_suggestion_and_fails_nothing(sim):
+    code, _, errors = sim(bug="json", keys="allow: [JSONDecodeEror]")
+
+    assert code == 0
+    assert "sim.allow: 'JSONDecodeEror' has allowed nothing. Did you mean 'JSONDecodeError'?" in errors
+
+
+@pytest.mark.parametrize(("keys", "code"), [("", 0), ("unexplained: fail", 3)])
+def test_the_last_seed_bears_a_function_that_no_seed_has_answered(sim, keys, code):
+    found, (first, last) = rows(sim, "--seeds", "1..2", bug="refuses", keys=keys)
+
+    assert (found, first["unexplained"]) == (code, [])
+    assert [each["what"] for each in last["unexplained"]] == ["no write was answered"]
+    assert last["unexplained"][0]["count"] > first["operations"]
+
+
+def test_a_function_may_be_allowed_to_have_no_answer(sim):
+    code, _, errors = sim(bug="refuses", keys="unexplained: fail, allow: [write], judges: [FILE:asserting]")
+
+    assert (code, errors) == (0, "")
+
+
+@pytest.mark.parametrize(
+    ("fault", "expected"),
+    [
+        ("{at: 30s, do: kill, node: parser}", "raise `for`"),
+        ("{at: 5s, do: rot, node: parser}", "`damage`"),
+        ("{at: 15s, do: kill, node: parser, writing: true}", "waited for a sync"),
+        ("{at: 15s, do: fail_sync, node: parser}", "no sync came"),
+        ("{at: 3s, do: refuse, between: [parser, '*'], for: 1s, messages: [Typo]}", "no such message came"),
+        ("{at: 3s, do: cut, between: ['@client-77', parser]}", "there is no client"),
+    ],
+)
+def test_a_written_fault_that_has_not_happened_is_reported(sim, fault, expected):
+    code, out, _ = sim(faults=f"{FAULTS}, {fault}")
+
+    assert code == 0
+    assert any(line.startswith("  unchecked: ") and expected in line for line in out.splitlines()), out
+
+
+def test_late_faults_can_be_allowed_by_themselves(sim):
+    faults = f"{FAULTS}, {{at: 30s, do: kill, node: parser}}"
+
+    assert sim(faults=faults, keys="unexplained: fail")[0] == 3
+    assert sim(faults=faults, keys="unexplained: fail, allow: [late_faults]")[0] == 0
+
+
+def test_an_invariant_that_has_not_seen_its_class_is_reported(sim):
+    _, out, _ = sim(keys="settles: [FILE:of_others]")
+
+    assert ":of_others has seen no Other" in out
+
+
+def test_a_shipped_invariant_declares_its_class():
+    undeclared = [
+        name
+        for name, path in registry.invariants().items()
+        if not hasattr(registry.load(path, None), "__zactor_about__")
+    ]
+
+    assert undeclared == []
+
+
+@pytest.mark.parametrize(("keys", "code"), [("strict: true", 0), ("unexplained: fail", 3)])
+def test_an_assert_of_an_invariant_counts_in_a_short_run(sim, tmp_path, keys, code):
+    found, [row] = rows(sim, keys=f"{keys}, judges: [FILE:asserting]", faults="")
+
+    [trouble] = row["unexplained"]
+    assert (found, trouble["allow"][0], trouble["detail"]) == (code, "AssertionError", "in a short run")
+    assert trouble["short_run"] > 0
+    [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
+    assert sim(str(bundle))[0] == 3
+
+
+def test_an_exception_of_a_short_run_is_reported_and_the_seed_keeps_its_runs(sim, tmp_path):
+    _, [allowed] = rows(sim, bug="late", keys="allow: [OverflowError]", faults="")
+    code, [row] = rows(sim, bug="late", faults="")
+
+    [trouble] = row.pop("unexplained")
+    assert (code, trouble["short_run"] > 0, allowed.pop("unexplained")) == (0, True, [])
+    assert row == allowed
+    [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
+    assert sim(str(bundle))[0] == 3
+    assert rows(sim, bug="late", keys="unexplained: fail", faults="")[0] == 3
+
+
+def test_variables_outside_of_actors_get_one_notice_that_fails_nothing(sim):
+    code, _, errors = sim("t.yaml", "--seeds", "1..2", bug="variables", keys="unexplained: fail, allow: [totals]")
+
+    [notice] = [line for line in errors.splitlines() if "state outside of actors" in line]
+    assert code == 0
+    assert [name for name in ("CACHE in", "TOUCHY in", "totals", "CONSTANT") if name in notice] == [
+        "CACHE in",
+        "TOUCHY in",
+    ]
+    assert "has allowed nothing" not in errors
+
+
+def test_a_trial_without_any_judge_gets_a_notice(sim):
+    assert "the trial has no `judges`" in sim()[2]

@@ -1,0 +1,18 @@
+"""Lets a shipped actor report the bug of a plugin that it calls, such as a state machine or a balancer's policy.
+
+The actor catches such an exception, so the kernel never sees it. Pure code uses this file, so it imports no kernel.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from zactor.actor import Actor
+
+
+def note_bug(actor: Actor, where: str, error: BaseException) -> None:
+    """Tell the witness of the actor's process, if any, that the plugin's method `where` has raised an exception."""
+    cell = actor._cell
+    if cell.witness is not None:
+        cell.witness.raised(cell.name, where, error)

@@ -1,0 +1,178 @@
+"""The witness of a kernel decides what explains an exception or a dead letter, and makes records of the rest.
+
+The decision needs the exception itself, which no other process has. So it is made here, and a record is plain data.
+"""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable
+from typing import TypeAlias
+
+import msgspec
+
+from zactor.account.troubles import Trouble, detail_of, function_names, node_of, place_of
+from zactor.errors import DiskFailed, Failure, Refused, TooLarge, is_own_file, is_own_module
+from zactor.kernel.cell import Wait
+from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.system.stacks import StackCall, users_calls
+
+CAUSES_MAX = 100
+"""The most causes of an exception that are followed. They may form a ring."""
+
+EXPLAINED_REASONS = frozenset({"full", "expired", "failed", TAKEN_BACK})
+"""The reasons of dead letters that faults and overload cause. The exception behind `failed` counts by itself."""
+
+AWAY_REASONS = frozenset({"unknown", "stopped", "peer lost"})
+"""The reasons that explain a dead letter only if its target has existed, and has not given up by itself."""
+
+
+class Misaddressed(msgspec.Struct, frozen=True, tag=True):
+    """Dead letters for an actor that was away. Only the whole run shows whether that is a `trouble`."""
+
+    target: str
+    trouble: Trouble
+
+
+class Life(msgspec.Struct, frozen=True, tag=True):
+    """An actor was created, or a node has stopped by itself."""
+
+    actor: str
+    has_quit: bool = False
+
+
+class Unexplained(msgspec.Struct, frozen=True, tag=True):
+    """A trouble that is certain."""
+
+    trouble: Trouble
+
+
+Record: TypeAlias = Unexplained | Misaddressed | Life
+
+
+class KernelWitness:
+    """The `Witness` of any number of kernels. It gives its records to `note`. `masked` hides further secrets."""
+
+    def __init__(
+        self, note: Callable[[Record], None], now_s: Callable[[], float], masked: Callable[[str], str] = str
+    ) -> None:
+        self._note = note
+        self._now_s = now_s
+        self._masked = masked
+
+    def raised(self, actor: str, where: str, error: BaseException, text: str = "") -> None:
+        """Note an exception that has left the code of an actor, unless it is explained."""
+        has_timed_out = where == "step" and error.__traceback__ is None  # the step has raised nothing
+        if not (has_timed_out or is_explained(error)):
+            detail = detail_of(self._masked(text or _text_of(error)))
+            self._note(Unexplained(exception_trouble(actor, where, error, detail, self._now_s())))
+
+    def erred(self, actor: str, name: str, what: str, detail: str = "") -> None:
+        """Note a mistake of an actor that is no exception."""
+        trouble = Trouble(
+            sort="mistake",
+            kind=f"{node_of(actor)} {what}",
+            what=f"{self._masked(actor)} {what}",
+            allow=(name,),
+            actor=actor,
+            at_s=self._now_s(),
+            detail=detail_of(self._masked(detail)),
+        )
+        self._note(Unexplained(trouble))
+
+    def undelivered(self, reason: str, message: str, sender: str, target: str, count: int, detail: str = "") -> None:
+        """Note dead letters, unless their reason explains them."""
+        if reason in EXPLAINED_REASONS or (reason in AWAY_REASONS and target[:1] == "@"):
+            return
+        source = f" from {sender}" if sender else ""
+        trouble = Trouble(
+            sort="dead_letter",
+            kind=f"{message} for {node_of(target)} is {'lost' if reason in AWAY_REASONS else reason}",
+            what=self._masked(f"{message}{source} to {target} became a dead letter ({reason})"),
+            allow=(message,),
+            actor=target,
+            count=count,
+            at_s=self._now_s(),
+            detail=detail_of(self._masked(detail)),
+        )
+        self._note(Misaddressed(target, trouble) if reason in AWAY_REASONS else Unexplained(trouble))
+
+    def created(self, actor: str) -> None:
+        """Note that an actor exists."""
+        self._note(Life(actor))
+
+    def quit(self, node: str) -> None:
+        """Note that a node has stopped by itself."""
+        self._note(Life(node, has_quit=True))
+
+
+def is_explained(error: BaseException, causes_left: int = CAUSES_MAX) -> bool:
+    """Return whether an exception or its cause is a refusal, a failed ask, or an error that a fault has injected."""
+    if isinstance(error, Refused | DiskFailed) or getattr(type(error), "_is_refusal", False):
+        return True
+    if isinstance(error, Failure) and _is_failed_ask(error):
+        return True
+    if not causes_left:
+        return False
+    if isinstance(error, BaseExceptionGroup) and all(is_explained(each, causes_left - 1) for each in error.exceptions):
+        return True
+    return error.__cause__ is not None and is_explained(error.__cause__, causes_left - 1)
+
+
+def _is_failed_ask(error: Failure) -> bool:
+    """Return whether a failure is the outcome of an ask. `TooLarge` and a user's class have other sources, too."""
+    if is_own_module(type(error).__module__) and not isinstance(error, TooLarge):
+        return True
+    return any(frame.f_code is Wait.__await__.__code__ for frame, _ in traceback.walk_tb(error.__traceback__))
+
+
+def exception_trouble(actor: str, where: str, error: BaseException, detail: str, at_s: float | None) -> Trouble:
+    """Describe an exception. Exceptions of one class from one function are of one kind, whatever its line is now."""
+    stack = [
+        StackCall(frame.f_code.co_filename, line, frame.f_code.co_qualname)
+        for frame, line in traceback.walk_tb(error.__traceback__)
+    ]
+    calls = users_calls(reversed(stack)) or _shipped_calls(stack)
+    names = _class_names(type(error))
+    if calls:
+        file, _, _ = calls[0].rpartition(":")
+        origin = f"{function_names(calls[:1])[-1]} ({file})"
+        place = place_of(calls[0])
+    else:
+        origin = f"{where} of {node_of(actor)}"
+        place = "a handler" if where == "handler" else where.removesuffix("_parked")
+    return Trouble(
+        sort="exception",
+        kind=f"{names[0]} in {origin}",
+        what=f"{actor} raised {names[0]}",
+        allow=(*names, *(function_names(calls) or [f"{where}()"])),
+        actor=actor,
+        at_s=at_s,
+        place=place,
+        detail=detail,
+    )
+
+
+def _shipped_calls(stack: list[StackCall]) -> list[str]:
+    """Describe the last call as `users_calls` would, if that is in one of the shipped kinds."""
+    shipped = [each for each in stack[-1:] if is_own_file(each.file) and "/nodes/" in each.file]
+    return [f"{each.file.rpartition('/')[2]}:{each.line} in {each.function}" for each in shipped]
+
+
+def _class_names(kind: type[BaseException]) -> list[str]:
+    """Return the names of a class and its bases. A name such as `struct.error` says nothing without its module."""
+    names = []
+    for each in kind.__mro__[:-1]:
+        whole = f"{each.__module__.removeprefix('_')}.{each.__name__}"
+        if each.__name__ in ("error", "Error"):
+            names += [whole, each.__name__]
+        else:
+            names += [each.__name__] if each.__module__ == "builtins" else [each.__name__, whole]
+    return names
+
+
+def _text_of(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:  # its `__str__` is people's code
+        return "<exception str() failed>"

@@ -1,0 +1,105 @@
+"""The account of a campaign: prints each kind of trouble once, and judges what only all seeds together can show."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from zactor.account.expectations import Expectations
+from zactor.account.troubles import KINDS_MAX, Trouble
+from zactor.cli.common import say, shown
+from zactor.sim.runner import SeedResult
+from zactor.sim.seen import UNEXPLAINED
+from zactor.sim.shared_variables import SharedVariable
+from zactor.topology.trials import Trial
+from zactor.values.phrases import counted, first_few
+
+SHOWN_MAX = 20
+"""The most kinds of trouble that a campaign prints. `--json` has the others, too."""
+
+VARIABLES_MAX = 5
+
+
+class CampaignAccount:
+    """Sums up the accounts of the seeds of a trial."""
+
+    def __init__(self, trial: Trial) -> None:
+        self._trial = trial
+        self._expectations = Expectations()
+        self._kinds: dict[str, Trouble] = {}
+        self._seeds = 0  # those with a trouble
+        self._has_named_variables = False
+
+    def add(self, result: SeedResult) -> None:
+        """Add the expectations of a seed. One that has failed may have ended before it could meet them."""
+        if result.expectations:
+            has_failed = result.verdict in ("violation", "stuck")
+            self._expectations.merge(replace(result.expectations, lacks=()) if has_failed else result.expectations)
+
+    def unmet(self) -> tuple[Trouble, ...]:
+        """Return the expectations that no seed has met so far."""
+        return self._expectations.unmet(self._trial.allow)
+
+    def as_last(self, result: SeedResult) -> SeedResult:
+        """Return the result of the campaign's last seed, which bears what no seed has met."""
+        unmet = self.unmet()
+        if unmet and self._trial.unexplained == "fail":
+            result = replace(result, verdict="violation", rule=UNEXPLAINED, because=unmet[0].sentence())
+        return replace(result, unexplained=(*unmet, *result.unexplained))
+
+    def new_troubles(self, result: SeedResult) -> list[Trouble]:
+        """Count the troubles of a seed, and return those to print, since no earlier seed has had their kinds."""
+        self._seeds += bool(result.unexplained)
+        new = []
+        for each in result.unexplained:
+            if each.kind not in self._kinds and len(self._kinds) < KINDS_MAX:
+                self._kinds[each.kind] = each
+                new += [each] if len(self._kinds) <= SHOWN_MAX else []
+        return new
+
+    def note_variables(self, variables: Iterable[SharedVariable]) -> None:
+        """Say once that variables outside of actors have changed, unless the trial allows them."""
+        names = []
+        for each in variables:
+            allowed = each.names().intersection(self._trial.allow)
+            self._expectations.used |= allowed
+            names += [] if allowed else [f"{each.name} in {shown(Path(each.file))}"]
+        if names and not self._has_named_variables:
+            self._has_named_variables = True
+            say(
+                f"state outside of actors has changed: {first_few(names, VARIABLES_MAX)}. The simulator neither "
+                "separates the variables of modules and classes between processes, nor loses them in a kill. If that "
+                "does no harm, as with a cache, add the variable to the list `allow` under `sim`"
+            )
+
+    def say_unused(self) -> None:
+        """Name the entries of `allow` that have allowed nothing. Their trouble may be rare, so that fails nothing."""
+        for sentence in self._expectations.unused(self._trial.allow, self._kinds.values()):
+            say(f"sim.allow: {sentence}")
+
+    def last_lines(self, seeds: int) -> Iterator[str]:
+        """Yield the line that repeats the count of the troubles, if there are any."""
+        if self._kinds:
+            hidden = f" ({SHOWN_MAX} are shown; --json has all)" if len(self._kinds) > SHOWN_MAX else ""
+            count = f"{len(self._kinds)} unexplained{hidden}, in {self._seeds} of {counted(seeds, 'seed')}"
+            yield count_line(count, self._trial)
+
+
+def count_line(count: str, trial: Trial) -> str:
+    """Return the last line of a command whose runs have troubles."""
+    return count if trial.unexplained == "fail" else f"{count}; with `unexplained: fail` under `sim`, such a run fails"
+
+
+def verdict_text(verdict: str, rule: str, troubles: Sequence[Trouble]) -> str:
+    """Return a verdict, with the count of the troubles that stand beside it."""
+    return f"{verdict}, {len(troubles)} unexplained" if troubles and rule != UNEXPLAINED else verdict
+
+
+def trouble_lines(troubles: Iterable[Trouble], because: str) -> Iterator[str]:
+    """Yield each trouble with the way to allow it. The verdict's own reason was printed already."""
+    for each in troubles:
+        if each.sentence() != because:
+            yield f"  {each.line()}"
+        yield f"    {each.hint()}"

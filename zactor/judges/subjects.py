@@ -1,0 +1,169 @@
+"""The subject of an invariant: the class that it is about, the entities that it can see, and whether it saw any.
+
+An invariant that finds no actor of its class returns None, and so does one that looks at the blank object which stands
+for a node with keys or copies. Both would pass for ever. So `SubjectWatch` notes what an invariant was given.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, MutableMapping
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from zactor.account.expectations import Expectations
+from zactor.account.troubles import Trouble, node_of
+from zactor.actor import Actor
+from zactor.errors import is_own_module
+from zactor.plugins import registry
+from zactor.seams.seam import Seam
+
+if TYPE_CHECKING:
+    from zactor.kernel.cell import Cell
+
+T = TypeVar("T")
+
+ReadFile = Callable[[Actor, str], bytes]
+"""Returns a file in the folder of an actor."""
+
+ReadEntities = Callable[[Iterable["Cell"]], Mapping[str, Actor]]
+"""Returns the committed entities of the shards that these cells lead, by address. One function serves one run."""
+
+ENTITY_READERS: Seam[Callable[[ReadFile], ReadEntities]] = Seam("entity_readers")
+
+_ABOUT = "__zactor_about__"
+
+
+def about(*kinds: type[Actor] | str) -> Callable[[T], T]:
+    """Declare the classes of actors that an invariant checks. Put this decorator on the function or on the class.
+
+        @about(Peer)
+        def one_leader(actors: Mapping[str, Actor]) -> str | None: ...
+
+    zactor then reports the invariant as unchecked if it has never seen an actor of any of these classes. The invariant
+    still gets all actors. You can also name a class as a topology does, such as `"raft.peer"`.
+
+    Raises:
+        TypeError: An argument is neither a subclass of `Actor` nor a text, or there is no argument.
+    """
+    if not kinds or not all(
+        isinstance(each, str) or (isinstance(each, type) and issubclass(each, Actor)) for each in kinds
+    ):
+        raise TypeError(f"`about` takes classes of actors, as in @about(Peer); found {kinds!r}")
+
+    def declare(invariant: T) -> T:
+        setattr(invariant, _ABOUT, kinds)
+        return invariant
+
+    return declare
+
+
+class RunningActors(dict[str, Actor]):
+    """The argument of an invariant: a dict with the object of each running actor, by name.
+
+    A node with keys or with `copies` has only blank objects in this dict. Its state is in `entities`.
+    """
+
+    _read: Callable[[RunningActors], Mapping[str, Actor]] | None = None
+    _shown: Mapping[str, Actor] | None = None  # what the running invariant has got from `entities`
+
+    @property
+    def entities(self) -> Mapping[str, Actor]:
+        """Each entity, and each actor with `copies`, once by its address, such as `accounts:ada` or `bank`.
+
+        An object has the committed attributes. It is a copy that runs no handler, and you must only read it. Left out
+        are the entities that have never stored anything, those of a shard that has no leader at this moment or whose
+        files are damaged, and the runs of workflows. With `is_local`, you get the shards that this process leads.
+        """
+        self._shown = {} if self._read is None else self._read(self)
+        return self._shown
+
+
+class SubjectWatch:
+    """Watches the invariants of one run until each has seen its subject."""
+
+    def __init__(self, read_file: ReadFile) -> None:
+        self._read_file = read_file
+        self._read_entities: ReadEntities | None = None
+        self._watched: list[_WatchedInvariant] = []
+
+    def new_actors(self) -> RunningActors:
+        """Return an empty argument for the invariants."""
+        actors = RunningActors()
+        actors._read = self._entities_of
+        return actors
+
+    def watch(self, invariants: MutableMapping[str, Any], name: str, *, may_have_shards: bool) -> None:
+        """Wrap an invariant that may miss its subject. The wrapper removes itself when the subject is seen."""
+        if may_have_shards or hasattr(invariants[name], _ABOUT):
+            invariants[name] = watched = _WatchedInvariant(invariants, name)
+            self._watched.append(watched)
+
+    def _entities_of(self, actors: RunningActors) -> Mapping[str, Actor]:
+        cells = [each._cell for each in actors.values() if _is_blank(each)]
+        if not cells:
+            return {}
+        if self._read_entities is None:
+            self._read_entities = ENTITY_READERS.get("an invariant that reads entities")(self._read_file)
+        return self._read_entities(cells)
+
+    def add_to(self, expectations: Expectations) -> None:
+        """Note for each invariant whether it has seen its subject."""
+        for each in self._watched:
+            if each.has_subject():
+                expectations.expect(each.lack(), is_met=each.has_seen)
+
+
+class _WatchedInvariant:
+    """Calls an invariant, and notes which actors it was given and whether it has read the entities."""
+
+    def __init__(self, place: MutableMapping[str, Any], name: str) -> None:
+        self._place = place
+        self._name = name
+        self._invariant = place[name]
+        declared = getattr(self._invariant, _ABOUT, ())
+        self._kinds = tuple(registry.find(each, None) if isinstance(each, str) else each for each in declared)
+        self.has_seen = False  # an actor of its class; without a class, an entity
+        self._reads_entities = False
+        self._blank_node = ""  # a node whose blank object it may have taken for its subject
+
+    def __call__(self, actors: RunningActors) -> object:
+        actors._shown = None
+        result = self._invariant(actors)
+        self._look(actors)
+        if self.has_seen:
+            self._place[self._name] = self._invariant
+        return result
+
+    def _look(self, actors: RunningActors) -> None:
+        subject = self._kinds or Actor
+        if actors._shown is not None:
+            self._reads_entities = True
+            self.has_seen = any(isinstance(each, subject) for each in actors._shown.values())
+        for name, actor in actors.items():
+            if not isinstance(actor, subject):
+                continue
+            if _is_blank(actor):
+                self._blank_node = node_of(name)
+            elif self._kinds:
+                self.has_seen = True
+
+    def has_subject(self) -> bool:
+        """Return whether there is something that the invariant has to see."""
+        return bool(self._kinds or self._blank_node or self._reads_entities)
+
+    def lack(self) -> Trouble:
+        """Return the trouble that this invariant is if no run shows it its subject."""
+        if self._blank_node and not self._reads_entities:
+            what = f"was shown only a blank object for the node {self._blank_node}, which has keys or copies"
+            other = "" if self._kinds else ", or name the invariant's own class with `@zactor.judges.about(...)`"
+            detail = f"read `actors.entities`{other}"
+        else:
+            what = f"has seen no {' or '.join(each.__name__ for each in self._kinds) or 'entity'}"
+            detail = ""
+        subject = f"the invariant {self._name}"
+        allow = (self._name.rpartition(":")[2], self._name)
+        return Trouble(sort="unchecked", kind=subject, what=f"{subject} {what}", allow=allow, detail=detail)
+
+
+def _is_blank(actor: Actor) -> bool:
+    """Return whether an object only stands for a process of a user's node with keys or copies."""
+    return actor._cell.sharding is not None and not is_own_module(type(actor).__module__)

@@ -1,0 +1,120 @@
+"""Finds the variables of the user's modules and classes that change during a run.
+
+All simulated processes share one interpreter. So such a variable is neither separate between processes, nor lost in a
+kill, and a seed may pass only for that reason. Nothing here calls code of the user: it compares builtin containers and
+scalars, also among the attributes of the user's own objects, and any other object by its identity.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterator
+from itertools import chain, islice
+from pathlib import Path
+from types import GetSetDescriptorType
+from typing import Any, NamedTuple
+
+from zactor.errors import is_own_file, is_own_module
+from zactor.sim.escapes import is_users_file
+
+PARTS_MAX = 20_000
+"""The most parts of one variable that are compared. Beyond these, only the lengths of its containers count."""
+
+_SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes})
+_SEQUENCES = frozenset({list, tuple, set, frozenset, deque})
+_MAPPINGS = frozenset({dict, defaultdict, OrderedDict, Counter})
+
+
+class SharedVariable(NamedTuple):
+    """A variable of a module, or of a class, whose name is then like `Register.values`."""
+
+    file: str
+    name: str
+
+    def names(self) -> set[str]:
+        """Return the names by which `allow` knows the variable."""
+        return {self.name, self.name.rpartition(".")[2], f"{Path(self.file).stem}.{self.name}"}
+
+
+class VariableWatch:
+    """Takes a snapshot of all variables in the user's files, to which `changed` compares them."""
+
+    def __init__(self) -> None:
+        self._modules = {name: names for name, names in _modules() if _is_users(names.get("__file__"))}
+        self._kept: list[object] = []  # no other object can get the identity of these
+        self._before = {variable: self._snapshot(value) for variable, value in self._variables()}
+
+    def changed(self) -> list[SharedVariable]:
+        """Return the variables that are new or have changed. An object with several names has only the first."""
+        found: dict[object, SharedVariable] = {}
+        for variable, value in self._variables():
+            if self._before.get(variable) != self._snapshot(value):
+                found.setdefault(variable if type(value) in _SCALARS else id(value), variable)
+        return list(found.values())
+
+    def _variables(self) -> Iterator[tuple[SharedVariable, object]]:
+        for module, names in self._modules.items():
+            file = names["__file__"]
+            for name, value in list(names.items()):
+                if issubclass(type(value), type) and _class_names(value).get("__module__") == module:
+                    yield from ((SharedVariable(file, f"{name}.{each}"), part) for each, part in _own_parts(value))
+                elif not name.startswith("__") and type(value) is not type(sys):  # an import adds its submodule
+                    yield SharedVariable(file, name), value
+
+    def _snapshot(self, value: object) -> list[object]:
+        """Return a flat list that is equal to an earlier one if the value has the same content."""
+        snapshot: list[object] = []
+        seen = set()
+        parts: list[Any] = [value]
+        for part in parts:
+            kind = type(part)
+            room = max(0, PARTS_MAX - len(parts))
+            if kind in _SCALARS or kind is bytearray:
+                snapshot.append(bytes(part) if kind is bytearray else part)
+            elif id(part) in seen:
+                snapshot.append(())
+            elif kind in _SEQUENCES or kind in _MAPPINGS:
+                seen.add(id(part))
+                snapshot.append((len(part),))
+                parts += islice(chain.from_iterable(dict.items(part)) if kind in _MAPPINGS else part, room)
+            else:
+                seen.add(id(part))
+                self._kept.append(part)
+                snapshot.append((id(part), None))
+                parts += islice(self._attributes_of(part), room)
+        return snapshot
+
+    def _attributes_of(self, value: object) -> list[object]:
+        """Return the dict of an object of a user's class, as the only item."""
+        kinds = type.__dict__["__mro__"].__get__(type(value))
+        if _class_names(kinds[0]).get("__module__") not in self._modules:
+            return []
+        reader = next((names["__dict__"] for names in map(_class_names, kinds) if "__dict__" in names), None)
+        return [reader.__get__(value)] if type(reader) is GetSetDescriptorType else []
+
+
+def _modules() -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the names of each module. A subclass of modules, such as a lazy one, would run code for that."""
+    return ((name, vars(module)) for name, module in sys.modules.copy().items() if type(module) is type(sys))
+
+
+def _is_users(file: object) -> bool:
+    return type(file) is str and is_users_file(file) and not is_own_file(file)
+
+
+def _class_names(kind: Any) -> Any:
+    """Return `vars(kind)`, past any code of its metaclass."""
+    return type.__dict__["__dict__"].__get__(kind)
+
+
+def _own_parts(kind: type) -> Iterator[tuple[str, object]]:
+    """Yield the variables of a class, without those that Python and zactor keep there."""
+    bases = map(_class_names, type.__dict__["__mro__"].__get__(kind)[1:])
+    of_zactor = set()
+    for names in bases:
+        if is_own_module(str(names.get("__module__"))):
+            of_zactor |= {*names.get("__annotations__", ()), *(name for name in names if name[0] == "_")}
+    for name, value in list(_class_names(kind).items()):
+        if name not in of_zactor and not name[0] == "_" == name[-1]:
+            yield name, value
