@@ -20,6 +20,7 @@ sim:
   links: {store: kv}
   settings: {level: "${level}", bound: 500ms}
   judges: ["${judge}"]
+  unexplained: fail
 nemesis:  # the clients can always reach kv/2, but the other replicas cannot
   - {at: 1s, do: slow, between: [kv/2, [kv/0, kv/1]], by: 100ms, for: 5s}
   - {at: 8s, do: partition, between: [kv/2, [kv/0, kv/1]], for: 4s}

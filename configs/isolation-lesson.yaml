@@ -14,6 +14,7 @@ sim:
   clients: 4
   settings: {steps_max: 3}
   judges: ["${judge}"]
+  unexplained: fail
 try:
   - zactor ask store commit snapshot=0 'appends=[["x", 1]]' 'read_keys=["y"]'
   - zactor ask store commit snapshot=0 'appends=[["y", 1]]' 'read_keys=["x"]'

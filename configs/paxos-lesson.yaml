@@ -27,6 +27,7 @@ sim:
   workload: paxos.lesson.workload
   clients: 2
   judges: [paxos.lesson.answers, paxos.lesson.one_value]
+  unexplained: fail
 nemesis:
   - {at: 1s, do: partition, between: [learner, "*"], for: 4s}
   - {at: 8s, do: power, node: acceptor/1}

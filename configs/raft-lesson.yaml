@@ -15,6 +15,7 @@ sim:
   clients: 3
   settings: {groups: 1, rest_ms: 1000}
   judges: [linearizable, raft.is_safe]
+  unexplained: fail
 nemesis:
   - {at: 8s, do: pause, node: kv/0, for: 10s}
   - {at: 20s, do: partition, between: [kv/2, "*"], for: 6s}

@@ -32,3 +32,4 @@ sim:
     splices_read]
   judges: [linearizable, files.is_sound]
   settles: [files.is_whole]
+  unexplained: fail

@@ -26,6 +26,9 @@ sim:
   damage: {store: 1}
   judges: [linearizable, files.is_sound]
   settles: [files.is_whole]
+  unexplained: fail
+  allow:
+    - late_faults  # only a seed with slow disks goes on until the last faults
 nemesis:
   - {at: 2s, do: slow, host: a, for: 13s, by: 20ms}  # so that there is always somebody who waits for an answer
   - {at: 3s, do: power, host: b, writing: true}

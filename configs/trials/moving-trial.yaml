@@ -28,6 +28,9 @@ sim:
   damage: {store: 1}
   judges: [linearizable, files.is_sound]
   settles: [files.is_whole]
+  unexplained: fail
+  allow:
+    - late_faults  # only a seed with slow disks goes on until the last faults
 nemesis:
   - {at: 2s, do: slow, host: a, for: 20s, by: 10ms}  # so that there is always a copy in progress
   - {at: 3s, do: partition, host: b, for: 6s}

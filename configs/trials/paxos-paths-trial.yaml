@@ -21,3 +21,4 @@ sim:
   sometimes: [snapshot_installed]
   judges: [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.once, kv.leases]
   settles: [paxos.agree, kv.leases_end]
+  unexplained: fail

@@ -32,3 +32,4 @@ sim:
     [linearizable, raft.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases,
     kv.lease_ids]
   settles: [raft.agree, kv.leases_end]
+  unexplained: fail

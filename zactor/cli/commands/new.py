@@ -311,6 +311,7 @@ include: topology.yaml
 sim:
   workload: ./MODULE_trial.py:Adder
   strict: true  # the checks hold in any run, however short it is, and however early its faults come
+  unexplained: fail  # a seed fails for each exception, lost message or hang that no fault explains
 """,
     "MODULE_web.py": '''"""An app of FastAPI in front of the actors."""
 
@@ -357,6 +358,7 @@ pythonpath = ["."]
 testpaths = ["tests"]
 addopts = ["-ra"]
 zactor_strict = true # a test fails if a handler raises and nobody asked
+zactor_unexplained = "fail" # and for any other exception, lost message or hang that the test has not allowed
 zactor_logging = true # processors, capture_logs and caplog see self.log
 
 [tool.mypy]
