@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from zactor import Actor, ActorFailed, Message, Ref, method, on
+from zactor import Actor, ActorFailed, Message, NeverAnswered, Ref, method, on
 from zactor.judges import about
 from zactor.testing import Simulated, unexplained
 from zactor.testing.stage import in_virtual_time
@@ -30,6 +30,11 @@ class Oven(Actor):
     @method
     def forget(self) -> None:
         return self.later()
+
+    @method
+    def keep(self) -> None:
+        self.kept = self.later()  # this drops the one before
+        return self.kept
 
     @method
     def weigh(self) -> int:
@@ -86,7 +91,7 @@ def troubles_of(world, act):
     ("message", "expected"),
     [
         (Oven.burn(), "oven raised Burnt"),
-        (Oven.forget(), "oven dropped a Later without an answer"),
+        (Oven.forget(), "oven made a Later, and neither kept nor answered it"),
         (Oven.weigh(), "oven gave an answer to weigh that cannot reach the asker"),
         (Oven.serve(), "oven gave an answer to serve that cannot reach the asker"),
         (Oven.aside(), "oven raised ValueError"),
@@ -96,6 +101,18 @@ def troubles_of(world, act):
 )
 def test_a_mistake_is_reported_although_nobody_awaits_its_ask(world, message, expected):
     assert expected in troubles_of(world, lambda stage: stage.start_ask("oven", message))
+
+
+@worlds
+def test_to_give_up_a_kept_later_is_no_mistake(world):
+    def act(stage):
+        first = stage.start_ask("oven", Oven.keep())
+        stage.run(0.1)
+        stage.start_ask("oven", Oven.keep())
+        with pytest.raises(NeverAnswered):
+            first.result()
+
+    assert troubles_of(world, act) == ""
 
 
 @worlds

@@ -54,7 +54,7 @@ from zactor.errors import (
 from zactor.kernel.actors.raised import quoting
 from zactor.kernel.asking.forwarding import post_answer, post_ask
 from zactor.kernel.asking.jobs import unheard
-from zactor.kernel.cell import FINISHING, BatchAsk, Cell, JobAsk, Mail, RemoteAsk, Wait, asking, sender_name
+from zactor.kernel.cell import FINISHING, NOTHING, BatchAsk, Cell, JobAsk, Mail, RemoteAsk, Wait, asking, sender_name
 from zactor.kernel.connections.link import OPEN
 from zactor.kernel.formats.layouts import answer_layout
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, SHIELDED, opaque_parts
@@ -390,8 +390,10 @@ def answer_later(
 def dropped(kernel: Kernel, cell: Cell, ask: Wait | RemoteAsk | None) -> None:
     """Fail the ask of a `Later` that was dropped unanswered."""
     if ask is not None and cell.laters is not None and ask.id in cell.laters:
-        if kernel.hooks.witness is not None:
-            kernel.hooks.witness.erred(cell.name, "NeverAnswered", "dropped a Later without an answer")
+        # To drop a kept `Later` is a way to give its request up, as a deposed leader does.
+        handled = kernel._last if kernel.current is NOTHING else kernel.current
+        if kernel.hooks.witness is not None and ask is handled.ask:
+            kernel.hooks.witness.erred(cell.name, "NeverAnswered", "made a Later, and neither kept nor answered it")
         kernel.answer_later(cell, ask, None, NeverAnswered(f"{cell.name} dropped its Later of {format_id(ask.id)}"))
 
 
