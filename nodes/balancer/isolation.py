@@ -1,8 +1,8 @@
-"""Gives the last attempt of a request a worker of its own, so that a request which kills workers fails alone. Pure.
+"""Gives the last attempts of a request an empty worker, so that a request which kills workers fails alone. Pure.
 
 A worker dies with all requests that it holds, and nobody knows whether one of them was the cause. Most deaths have
-another cause, so the first retries are sent at once. A request that is lost a second time is a *suspect*. Its third
-attempt is its last, and runs at a *reserved* worker, which holds nothing else. So no other request can spoil it.
+another cause, so the first retries are sent at once. A request that is lost a second time is a *suspect*. Its further
+attempts run at a *reserved* worker, which holds nothing else. So no other request can spoil them.
 
 A linked worker is in several queues, and any of them could send it a killer. Therefore these queues share one object.
 """
@@ -12,10 +12,17 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from .pool import WorkerPool
-from .workers import PoolWorker, Request
+from .workers import PoolWorker, Request, WorkerDeath
 
-DEATHS_MAX = 3
-"""A request ends when so many workers have died with it. A task of `map` has as many attempts by default."""
+SUSPECT_DEATHS = 2
+"""A request is a suspect when so many workers have died with it."""
+
+DEATHS_MAX = 4
+"""From so many deaths on, a request gets only workers that it has not tried. One death alone may be bad luck."""
+
+
+DEATH_NS = 20_000_000
+"""The time within which all queues learn of the requests that are lost with one worker."""
 
 
 class _Reservation(NamedTuple):
@@ -30,6 +37,13 @@ class WorkerIsolation:
     def __init__(self) -> None:
         self.pools: list[WorkerPool] = []
         self.reserved: dict[str, _Reservation] = {}  # by the name of the worker
+        self._lost: dict[str, tuple[int, list[Request]]] = {}  # the time and the requests of recent deaths, by name
+
+    def new_death(self, name: str, now_ns: int) -> WorkerDeath:
+        """Return one queue's record of a worker's death. The killer may be a request of another queue."""
+        self._lost = {key: (at_ns, lost) for key, (at_ns, lost) in self._lost.items() if now_ns - at_ns < DEATH_NS}
+        _, lost = self._lost.setdefault(name, (now_ns, []))
+        return WorkerDeath(lost)
 
     def reserve(self, request: Request, pool: WorkerPool, candidates: list[PoolWorker]) -> PoolWorker | None:
         """Reserve the candidate that holds least. Return that worker if it is empty, so that the suspect can be sent.
@@ -61,8 +75,6 @@ class WorkerIsolation:
             pool.reserve(name, is_reserved=is_reserved)
 
 
-def needs_isolation(request: Request, now_ns: int) -> bool:
-    """Return whether a request should wait for a worker of its own. It waits for half of its timeout at most."""
-    if request.deaths < DEATHS_MAX - 1:
-        return False
+def can_wait(request: Request, now_ns: int) -> bool:
+    """Return whether a request has half of its timeout left, and so can wait for an empty worker or a refund."""
     return not request.deadline_ns or now_ns - request.arrived_ns < request.deadline_ns - now_ns

@@ -96,6 +96,7 @@ class WorkerPool:
 
     def __init__(self, policy: Policy, decisions: BalancerReady, rng: Random, now_ns: int) -> None:
         self.workers = Workers()
+        self.size_max = 0  # the most workers that the pool has had at a time
         self.held_count = 0  # the requests at all workers; a hedged request counts twice
         self.leaving: list[PoolWorker] = []  # workers that are gone, while the outcome of a request there is open
         self.resting: list[PoolWorker] = []
@@ -120,11 +121,6 @@ class WorkerPool:
         assert set(self.resting) == {each for each in present if each.is_resting}, "`resting` lists the resting workers"
         assert all(self._waking_turn <= each.rests_until_turn for each in self.resting), "no rest ends unnoticed"
 
-    @property
-    def sent_count(self) -> int:
-        """The number of requests that were sent to workers, retries included."""
-        return self._turn
-
     # --- workers come and go
     def join(self, name: str, weight: float, wants: int, host: Any, places: Places | None) -> PoolWorker:
         """Add a new or returning worker, and return its record. `Balancer.join` explains the arguments."""
@@ -142,12 +138,13 @@ class WorkerPool:
             worker.is_stalled = False
             worker.is_stuck = False
             worker.is_reserved = False
-            worker.lost_count = 0
+            worker.death = None
         worker.says_credit = bool(wants)
         worker.is_parallel = places is not None
         worker.batch = 0 if places is None else places.batch
         worker.waits_for_batch = places is not None and places.waits
         self.workers.all[name] = worker
+        self.size_max = max(self.size_max, len(self.workers.all))
         if self._policy._is_weighted:
             self.has_weights = len({each.weight for each in self.workers.all.values()} - {0}) > 1
         if worker.weight:
@@ -488,7 +485,7 @@ class WorkerPool:
             self._set_failing(worker, is_failing=False)
             self._decisions.note("worker_well", worker.name, "it has answered")
         worker.failures_in_a_row = 0
-        worker.lost_count = 0
+        worker.death = None
         worker.strikes.clear()
         worker.rests_until_ns = 0
         self._wake(worker)

@@ -83,7 +83,7 @@ class Request(msgspec.Struct, eq=False):
     - `tried` names the workers that have failed to handle the request, and `error` is the error to report.
     - `holders` is the number of workers that have the request now. `worker` is the last worker that it was sent to.
     - `deaths` is the number of workers that have died while they had this idempotent request.
-    - `asker`, `message`, `service`, `picked`, `is_demoted` and `lost_at` are for the balancer's own use.
+    - `asker`, `message`, `service`, `picked`, `is_demoted`, `lost_at` and `unpaid_death` are internal.
     """
 
     number: int
@@ -111,6 +111,15 @@ class Request(msgspec.Struct, eq=False):
     is_demoted: bool = False
     deaths: int = 0
     lost_at: tuple[str, ...] = ()  # the names in `tried` that may get the request again, since they were only lost
+    unpaid_death: WorkerDeath | None = None  # the death after which the budget has not paid for a retry yet
+
+
+class WorkerDeath:
+    """The idempotent requests that were lost together with a worker. See `budget.py`."""
+
+    def __init__(self, lost: list[Request]) -> None:
+        self.lost = lost  # those of all queues that have this worker
+        self.paid: list[Request] = []  # those whose retries the budget has paid, and has not refunded
 
 
 class PoolWorker:
@@ -148,6 +157,7 @@ class PoolWorker:
         "cost",
         "counted_ns",
         "credit",
+        "death",
         "deviation_ns",
         "ejected_until_ns",
         "ejections",
@@ -172,7 +182,6 @@ class PoolWorker:
         "latencies",
         "left",
         "load",
-        "lost_count",
         "name",
         "others",
         "place",
@@ -229,7 +238,7 @@ class PoolWorker:
         self.errors = 0
         self.errors_in_a_row = 0
         self.refusals = 0
-        self.lost_count = 0  # the idempotent requests that were lost with the worker, since it has joined or answered
+        self.death: WorkerDeath | None = None  # set if the worker was lost since it has joined or answered
         self.failed_ns = 0  # the time of the last failure
         self.failure_share = 0.0  # the moving average of the share of requests that fail
         self.failures_in_a_row = 0

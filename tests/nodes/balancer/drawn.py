@@ -28,6 +28,7 @@ MS_NS = 1_000_000
 START_NS = 1_000 * MS_NS
 CALLS = 600
 RESTART_NS = 200 * MS_NS
+PATIENCE_NS = 3_600_000 * MS_NS  # a job may wait for the end of an ejection, which is no event
 TRAITS = ("steady", "bursts", "mixed", "deadlines", "priorities", "refusals", "slow", "broken", "restarting", "storm")
 KINDS = (*TRAITS, "killers")
 FAULTS = {"slow": ("slow",), "broken": ("error", "refusal", "silence"), "restarting": ("restart",)}
@@ -126,9 +127,11 @@ class PlainQueue:
         self.settings = settings
         self.waiting, self.workers, self.ended = [], {}, []
         self.budget, self.empty_ns = RETRIES_MAX, 0
+        self.names = set()
 
     def join(self, name, host, places):
         self.workers[name] = PoolWorker(name, 1, places.total if places else 1, host)
+        self.names.add(name)
 
     def gone(self, name):
         del self.workers[name]
@@ -191,7 +194,7 @@ class PlainQueue:
         if isinstance(error, WorkerLost):  # as many attempts as the balancer gives, but among other requests
             request.tried += ("a dead worker",)
             request.deaths += 1
-            has_attempt = request.deaths < DEATHS_MAX
+            has_attempt = request.deaths < max(DEATHS_MAX, len(self.names))
         else:
             request.tried += (worker.name,)
             has_attempt = self.workers.keys() - request.tried
@@ -245,6 +248,8 @@ class Run:
                 if action(*values) is False:
                     continue
             self._decide()
+            if self._open and not self._events and self.now_ns < drawn.calls[-1].at_ns + PATIENCE_NS:
+                self._at(self.now_ns + tick_ns, lambda: None)
         assert not self._open, "each request ends"
 
     def _at(self, at_ns, action, *values):

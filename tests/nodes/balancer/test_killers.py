@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from random import Random
 
@@ -66,12 +67,58 @@ def test_the_budget_limits_the_retries_of_one_death() -> None:
     admitted(world, 300)
 
     kill(world, "w0")
+    while world.under_way:
+        world.answer(world.under_way[0][0])
+        world.act(1)
 
     assert len(world.sent) == 300 + RETRIES_MAX
+    assert Counter(ends[0] for ends in world.ends.values()) == {"answered": RETRIES_MAX, "WorkerLost": 200}
 
 
-def test_the_budget_ends_the_retries_if_each_request_kills() -> None:
-    world = pool(1, 1)
+@pytest.mark.parametrize(("workers", "places"), [(1, 32), (3, 8), (9, 16)])
+def test_the_budget_limits_the_retries_if_workers_keep_dying_for_another_reason(workers, places) -> None:
+    world = pool(workers, places)
+    for request in admitted(world, 1000):
+        request.is_patient = True
+
+    for turn in itertools.count(1):
+        name = f"w{turn % workers}"
+        if all(world.ends.values()):
+            break
+        if turn % 5 == 0:
+            kill(world, name)
+        for request, worker in [each for each in world.under_way if each[1].name == name][: places // 2]:
+            world.answer(request, worker)
+        world.act(30)
+
+    assert 1000 + RETRIES_MAX < len(world.sent) <= 1.2 * 1000 + RETRIES_MAX
+
+
+def test_a_request_outlives_a_rolling_kill_of_five_workers() -> None:
+    world = pool(6, 4)
+    [request] = admitted(world, 1)
+
+    for _ in range(5):
+        kill(world, world.worker(request).name)
+    world.answer(request)
+
+    assert world.ends[request.number] == ["answered"]
+
+
+def test_a_killer_ends_although_its_workers_come_back_under_new_names() -> None:
+    world = pool(5, 4)
+    [request] = admitted(world, 1)
+
+    while not request.has_ended:
+        kill(world, world.worker(request).name, comes_back=False)
+        world.balancer.join(f"new{len(world.sent)}", places=Places(4))
+
+    assert len(world.sent) == 5 + 1
+
+
+@pytest.mark.parametrize("places", [1, 8, 32])
+def test_the_budget_ends_the_retries_if_each_request_kills(places) -> None:
+    world = pool(1, places)
     admitted(world, 1000)
 
     while world.under_way:
@@ -209,11 +256,11 @@ class Concurrent(Base):
 
 
 class TwoHandlers(Base):
-    @on(concurrency=8)
+    @on(concurrency=24)
     async def convert(self, message: Convert) -> None:
         await self.work(message)
 
-    @on(concurrency=8)
+    @on(concurrency=24)
     async def resize(self, message: Resize) -> None:
         await self.work(message)
 
@@ -225,25 +272,28 @@ class Batched(Base):
         return [None] * len(messages)
 
 
-def run_jobs(simulated: Simulated, tmp_path, kind, replicas, policy, count=1000, restart="1000 in 60s") -> set[int]:
+def run_jobs(
+    simulated: Simulated, tmp_path, kind, replicas, policy, count=1000, restart="1000 in 60s", pools=("pool",)
+) -> set[int]:
     """Send jobs of which each hundredth is bad, and wait for the end of all. Return the bad ones."""
+    broker_text = f"{{kind: balancer.broker, links: {{workers: worker}}, settings: {{policy: {policy}}}}}"
     DONE.clear()
     CRASHES.clear()
     (tmp_path / "pool.yaml").write_text(
         "name: killers\nnodes:\n"
-        f"  pool: {{kind: balancer.broker, links: {{workers: worker}}, settings: {{policy: {policy}}}}}\n"
-        f"  worker: {{kind: '{__name__}:{kind.__name__}', replicas: {replicas}, restart: {{limit: {restart}}}}}\n"
+        + "".join(f"  {name}: {broker_text}\n" for name in pools)
+        + f"  worker: {{kind: '{__name__}:{kind.__name__}', replicas: {replicas}, restart: {{limit: {restart}}}}}\n"
     )
     simulated.add_topology(tmp_path / "pool.yaml")
     simulated.run(1)
     bad = set(Random(simulated.seed).sample(range(count), count // 100))
     for number in range(count):
         message = Resize if number % 2 and kind is not Batched else Convert
-        simulated.send("pool", message(number=number, is_bad=number in bad))
-    broker = simulated.actor("pool")
-    simulated.until(lambda: broker.asked == count)
-    while broker.open_requests:
-        simulated.until(lambda: CRASHED or not broker.open_requests, within=600)
+        simulated.send(pools[number % len(pools)], message(number=number, is_bad=number in bad))
+    brokers = [simulated.actor(name) for name in pools]
+    simulated.until(lambda: sum(each.asked for each in brokers) == count)
+    while any(each.open_requests for each in brokers):
+        simulated.until(lambda: CRASHED or not any(each.open_requests for each in brokers), within=600)
         for name in set(CRASHED):
             simulated.launcher.kill(simulated.sim.processes[name], "it has crashed")
         CRASHED.clear()
@@ -269,6 +319,13 @@ def test_of_1000_jobs_exactly_the_10_fail_that_crash_their_worker(simulated, tmp
     assert set(range(1000)) - DONE == bad
     assert max(CRASHES.values()) == DEATHS_MAX
     assert simulated.actor("pool").refused == len(bad)
+
+
+@pytest.mark.costly
+def test_with_serial_workers_the_killers_of_a_second_balancer_fail_alone_too(simulated, tmp_path) -> None:
+    bad = run_jobs(simulated, tmp_path, Serial, 3, "late_binding", pools=("pool", "other"))
+
+    assert set(range(1000)) - DONE == bad
 
 
 @pytest.mark.costly
