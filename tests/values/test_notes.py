@@ -7,7 +7,7 @@ import json
 import sys
 import uuid
 from decimal import Decimal
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 import pytest
@@ -62,6 +62,11 @@ class Point:
     color: Color
 
 
+class Pair(NamedTuple):
+    count: int
+    color: Color
+
+
 def holder(name: str, kind: Any) -> Any:
     """Return a class of messages whose models have a field of this type, and one with a default."""
     model = create_model(f"Of{name}", __module__=__name__, value=(kind, ...), comment=(str, ""))
@@ -84,6 +89,9 @@ FIELDS = {
     "Url": (AnyUrl, "http://localhost/a"),
     "Huge": (int, 1 << 70),
     "Keys": (dict[int, Color], {"1": 2}),
+    "TruthKeys": (dict[bool, int], {"true": 1}),
+    "TimeKeys": (dict[datetime.datetime, int], {"2020-01-01T00:00:00Z": 1}),
+    "NamedTuple": (Pair, [1, 2]),
     "Loose": (dict[str, Any], {"label": [1, {"given": None}]}),
     "Tuple": (tuple[int, str], [1, "a"]),
     "Nested": (list[Inner | None], [{}, None, {"count": 2}]),

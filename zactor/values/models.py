@@ -139,6 +139,8 @@ def has_plain_dump(kind: Any) -> bool:
     for each in describe_type(kind).walk():
         if each.sort == "single" and each.own not in _PLAIN_IN_DUMPS and not _is_email(each.own):
             return False
+        if each.is_positional or (each.sort == "dict" and each.parts[0].own not in (str, int)):
+            return False  # a dump has a list for a named tuple, and its own text for a key
         if each.sort == "model" and (usual_fields(each.own) is None or chooses_own_keys(each.own)):
             return False
         if any(field.name != field.attribute or field.was for field in each.fields):
