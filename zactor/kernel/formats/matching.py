@@ -363,11 +363,11 @@ class _ObjectMapper(NamedTuple):
     def _is_unused(self, item: Any) -> bool:
         """Return whether the value of a field that the reader lacks says nothing, even if the field was renamed.
 
-        Each new field must then have that very value as its default, or else be unable to hold the value, if it is
-        empty.
+        Each new field must then have that very value as its default, or both must be empty. A new type alone proves
+        nothing: `enabled=False` may have become a `mode` with the default "on".
         """
         new = [field for index, field in enumerate(self.described) if index not in self.sources and field.was is None]
-        return bool(new) and all(_is_default(field, item) or not (item or _may_hold(field, item)) for field in new)
+        return bool(new) and all(_is_default(field, item) or _is_empty_too(field, item) for field in new)
 
     def _made(self, given: dict[int, Any], rest: dict[str, Any]) -> Any:
         """Return the reader's form of the fields that the writer has `given`. `rest` has the writer's other keys."""
@@ -446,12 +446,15 @@ def _is_default(field: FieldDescription, plain: Any) -> bool:
     return encoded(_default_of(field)) == encoded(plain)
 
 
-def _may_hold(field: FieldDescription, plain: Any) -> bool:
+def _is_empty_too(field: FieldDescription, plain: Any) -> bool:
+    """Return whether a value and a field's default are both empty, and the field cannot hold that value."""
+    if plain or not any(_is_default(field, each) for each in (None, "", [], {})):
+        return False
     try:
         reader_of(field.type.annotation).part(field.type.annotation, encoded(plain))
     except UNDECODABLE:
-        return field.is_required  # such a field has no other source
-    return True
+        return plain is None or isinstance(plain, str | list | tuple | dict)  # 0 and False say something
+    return False
 
 
 def _fixed_parts(entry: TypeEntry) -> dict[Any, int]:
