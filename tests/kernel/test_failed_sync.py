@@ -125,6 +125,67 @@ class Reporter(Writer):
         raise DiskFailed("the library's sync failed")
 
 
+class Child(Actor):
+    def on_start(self) -> None:
+        SEEN.append("child")
+
+
+class Parent(Writer):
+    """Answers the error with a child."""
+
+    def heard(self) -> None:
+        super().heard()
+        self.spawn(Child)
+
+
+class CalledBack(Writer):
+    """Gets the error in a callback, while a second callback waits."""
+
+    def on_start(self) -> None:
+        SEEN[:] = ["put 1"]
+        self.disk.append("log", b"x")
+        self.then(self.disk.synced(), self.saved)
+
+    def saved(self, _value: object, _error: Exception | None) -> None:
+        self.heard()
+        self.then(self.sleep(0), lambda *_: SEEN.append("callback"))
+
+
+class TimedReporter(Reporter):
+    """Has two timers that are due together."""
+
+    def on_start(self) -> None:
+        SEEN.clear()
+        self.after(0.01, Put(number=1))
+        self.after(0.01, Put(number=2))
+
+
+class WokenReporter(Reporter):
+    """Has two handlers that wake together."""
+
+    @on(interleave=True)
+    async def put(self, message: Put) -> None:
+        await self.sleep(0.01)
+        super().put(message)
+
+
+class BatchReporter(Reporter):
+    """Has a second batch in its mailbox."""
+
+    @on(batch=1)
+    def put(self, messages: list[Put]) -> None:
+        super().put(messages[0])
+
+
+class CallbackReporter(Reporter):
+    """Has two callbacks that are due together."""
+
+    def on_start(self) -> None:
+        SEEN.clear()
+        self.then(self.sleep(0.01), lambda *_: self.put(Put(number=1)))
+        self.then(self.sleep(0.01), lambda *_: self.put(Put(number=2)))
+
+
 class Neighbour(Actor):
     @on(interleave=True)
     async def put(self, message: Put) -> None:
@@ -136,7 +197,8 @@ class Neighbour(Actor):
         SEEN.append("neighbour")
 
 
-KINDS = [Writer, Repeater, Wrapper, Pooled, Committer, Reporter]
+KINDS = [Writer, Repeater, Wrapper, Pooled, Committer, Parent, CalledBack]
+KINDS += [Reporter, TimedReporter, WokenReporter, BatchReporter, CallbackReporter]
 
 
 def begin(kernel: Kernel, kind: type[Actor]) -> None:
