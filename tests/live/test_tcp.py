@@ -108,6 +108,24 @@ async def test_a_quiet_inbox_runs_the_kernel_at_the_first_frame_and_misses_no_ot
         assert min(count for count in counts if count > 1) == 2
 
 
+@in_loop
+async def test_distant_peers_are_heard_although_another_peer_of_their_address_is_shut_out() -> None:
+    with inbox_and_peers() as (inbox, member, flood, later):
+        for peer in (member, later):
+            peer.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, 1)  # as after many routers
+        inbox.connect(member, b"member")
+        inbox.connect(flood, b"flood", *[b"garbage"] * REFUSED_MAX)
+        await eventually_in_loop(lambda: "shut out" in inbox.reasons)
+        assert is_shut(flood)
+        count = inbox.read
+
+        send(member, b"hello")
+        await assert_answered(inbox, member, count + 1)
+        inbox.connect(later, b"later", b"hello")
+
+        await eventually_in_loop(lambda: inbox.read == count + 2)
+
+
 @pytest.mark.parametrize("was_shut_out", [False, True])
 @in_loop
 async def test_nobody_is_shut_out_for_what_the_connection_before_it_has_sent(was_shut_out, monkeypatch) -> None:
