@@ -4,15 +4,22 @@ A place gets an order with models of an HTTP caller, members in a field of the t
 notes the order as it has come through, or raises.
 """
 
+import asyncio
 import enum
 import json
 from collections.abc import AsyncIterator
 from typing import Any
 
+import numpy as np
+from msgspec import Raw
+from numpy.typing import NDArray
 from pydantic import BaseModel
 
 from zactor import Actor, Failure, Message, Ref, Stream, Table, Topic, Workflow, on
 from zactor.contracts.inputs import accepted
+from zactor.contracts.model import AcceptFields
+from zactor.message import Opaque
+from zactor.stateful.workflows.messages import RetryRun
 from zactor.testing.stage import in_virtual_time
 from zactor.values.codec import decoder, encoded, packed, read
 
@@ -37,6 +44,17 @@ def order(pad):
     body = json.dumps({"lines": [{"product_identifier": 1, "warehouse_location": "A1"}] * LINES})
     content = encoded(packed(accepted(Order, body.encode(), "json"), Order))
     return Order(lines=read(decoder(Order), Order, content).lines, statuses=[Status.PAID] * LINES, text="x" * pad)
+
+
+async def slow_order(pad):
+    await asyncio.sleep(2)
+    return order(pad)
+
+
+class Weighed(Message[None]):
+    lines: list[Line]
+    weights: NDArray[np.float64]
+    text: str
 
 
 class Do(Message[None]):
@@ -78,6 +96,10 @@ class Plain(Actor):
     @on
     def make(self, message: Make) -> Order:
         return order(message.pad)
+
+    @on
+    def weighed(self, message: Weighed) -> None:
+        note(Order(lines=message.lines, statuses=[Status.PAID] * LINES, text=message.text))
 
     @on(interleave=True)
     async def items(self, message: Items) -> AsyncIterator[Order]:
@@ -152,6 +174,12 @@ class Flow(Workflow):
                 for _ in range(16):
                     value = await self.step(order, message.pad)
                 note(value)
+            case "parked":
+                steps = [asyncio.ensure_future(self.step(slow_order, message.pad)) for _ in range(11)]
+                await self.sleep(1)
+                if not ARRIVED:
+                    raise RuntimeError("a bug, until the test has repaired it")
+                ARRIVED[:] = await asyncio.gather(*steps)
             case "signal":
                 note(await self.receive(Order))
             case "signals":
@@ -179,6 +207,21 @@ def _send_plain(stage, place, pad):
             stage.subscribe(stage.add("reader", Plain), plain)
             stage.settle()
             stage.ask(plain, Do(place=place, pad=pad))
+        case "kept topic":
+            stage.begin()
+            stage.kernel("plain").publishing.set_up("plain", {"orders": 4}, {})
+            for _ in range(4):
+                stage.ask(plain, Do(place=place, pad=pad))
+            stage.subscribe(stage.add("reader", Plain), plain)
+            stage.settle()
+            del ARRIVED[:3]
+        case "arrays":  # a gateway has the node check the fields, and then sends the message
+            lines = [each.model_dump(exclude_unset=True) for each in order(0).lines]
+            content = json.dumps({"lines": lines, "weights": [0] * 500_000, "text": "x" * pad}).encode()
+            sent = stage.ask(
+                plain, AcceptFields(node="plain", message="Weighed", format="json", content=content)
+            ).message
+            stage.ask(plain, Opaque(name=Weighed.wire, body=Raw(sent.body), blobs=sent.blobs))
         case "map":
             list(stage.map(stage.add("pool", "balancer.broker", workers=[plain]), [order(pad)], retries=0))
 
@@ -188,6 +231,11 @@ def _send_durable(stage, place, pad):
     keeper = keeper["1"] if place == "entity" else keeper
     if place == "kept answer":
         note(stage.ask(keeper, Make(pad=pad)))
+        return
+    if place == "idempotency":
+        for key in (*range(10), 0):
+            answer = stage.ask(keeper, Make(pad=pad), idempotency_key=str(key))
+        note(answer)
         return
     stage.ask(keeper, Do(place=place, pad=pad))
     if place in ("attribute", "row", "entity"):
@@ -205,16 +253,23 @@ def _send_to_run(stage, place, pad):
         stage.ask(run, order(pad))
     if place == "signals":
         stage.ask(run, Never())
+    if place == "parked":
+        stage.run(5)
+        for event in stage.logged("step_result_not_kept"):
+            raise TimeoutError(event["because"])
+        note("repaired")
+        stage.ask(run, RetryRun())
     result = stage.result(run, 60)
     if place == "result":
         note(result)
 
 
 PLACES = {
-    **dict.fromkeys(("message", "reply", "stream", "topic", "map"), _send_plain),
+    **dict.fromkeys(("message", "reply", "stream", "topic", "kept topic", "arrays", "map"), _send_plain),
     **dict.fromkeys(("attribute", "row", "entity", "timer", "told", "outbox", "kept answer"), _send_durable),
-    **dict.fromkeys(("argument", "item", "feed"), _send_durable),
+    **dict.fromkeys(("argument", "item", "feed", "idempotency"), _send_durable),
     **dict.fromkeys(("input", "step", "history", "signal", "signals", "ask", "answer", "result"), _send_to_run),
+    "parked": _send_to_run,
 }
 
 

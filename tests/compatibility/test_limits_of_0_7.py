@@ -15,6 +15,8 @@ LARGEST = {
     "reply": (8_376_255, "has 8388609 bytes; at most 8388608"),
     "stream": (8_372_200, "has 8384513 bytes, but the limit is 8384512"),
     "topic": (8_359_912, "has 8372225 bytes; at most 8372224"),
+    "kept topic": (1_036_264, "it has not arrived"),
+    "arrays": (4_383_202, "has 8388609 bytes; at most 8388608"),
     "map": (8_376_225, "has 8388609 bytes; at most 8388608"),
     "attribute": (49_405, "all attributes together may have 65,536"),
     "row": (1_032_472, "has 1,048,577 bytes, and at most 1,048,576"),
@@ -26,6 +28,7 @@ LARGEST = {
     "argument": (905_272, "has 921,601 bytes, and at most 921,600"),
     "item": (904_497, "has 921,601 bytes, and at most 921,600"),
     "feed": (821_757, "it has not arrived"),
+    "idempotency": (7_444_010, "has 64 MiB of kept answers already"),
     "input": (905_497, "has 921,601 bytes, and at most 921,600"),
     "step": (905_497, "has 921,601 bytes, and at most 921,600"),
     "history": (882_533, "has 12 MiB, which is the most"),
@@ -34,10 +37,12 @@ LARGEST = {
     "ask": (8_310_618, "has 8,323,073 bytes, and at most 8,323,072"),
     "answer": (905_497, "has 921,601 bytes, and at most 921,600"),
     "result": (905_497, "has 921,601 bytes, and at most 921,600"),
+    "parked": (822_701, "8 MiB of results wait"),
 }
+ARRAYS_LOSS = 184  # a node sends the gateway a longer description of the message's class than 0.7.0 did
 ASK_GAIN = 142  # the description of an ask's message does not count any more
 
-WITHOUT_ROOM = {"message", "reply", "stream", "topic", "map", "timer", "told", "kept answer", "ask"}
+WITHOUT_ROOM = {"message", "reply", "stream", "topic", "arrays", "map", "timer", "told", "kept answer", "ask"}
 """The places whose largest value fills a frame, and so loses its notes."""
 
 places = pytest.mark.parametrize("place", PLACES)
@@ -47,6 +52,7 @@ places = pytest.mark.parametrize("place", PLACES)
 def test_the_largest_value_of_0_7_passes(virtual, place, recwarn, monkeypatch):
     monkeypatch.setattr("zactor.errors._warned", {})
     pad, _ = LARGEST[place]
+    pad -= ARRAYS_LOSS if place == "arrays" else 0
 
     arrived = through(virtual, place, pad)
 
@@ -60,8 +66,9 @@ def test_the_largest_value_of_0_7_passes(virtual, place, recwarn, monkeypatch):
 @places
 def test_a_larger_value_is_refused_with_the_size_that_the_user_sent(virtual, place):
     pad, words = LARGEST[place]
+    pad += {"ask": ASK_GAIN, "arrays": -ARRAYS_LOSS}.get(place, 0)
 
-    assert words in through(virtual, place, pad + 1 + (ASK_GAIN if place == "ask" else 0))
+    assert words in through(virtual, place, pad + 1)
 
 
 @pytest.mark.extra

@@ -36,7 +36,11 @@ def enclosed(message: Message[object]) -> tuple[bytes, tuple[bytes, ...]]:
     """Return the body and the pieces of a message that travels as bytes within a built-in message."""
     body, blobs = split(message)
     room = MESSAGE_SIZE_MAX - OUTER_BYTES_MAX - len(layout_of(message.__class__).text) - sum(map(len, blobs))
-    return fitted(encoded(body), room, message.wire), blobs
+    content = encoded(body)
+    if len(content) <= room:
+        return content, blobs
+    # The outer bytes may be fewer. So the message may pass without its notes after all, and `fitted` has to warn.
+    return fitted(content, min(len(content) - 1, room + OUTER_BYTES_MAX), message.wire), blobs
 
 
 def shown_name(message: Any) -> str:

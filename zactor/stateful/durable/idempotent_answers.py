@@ -19,6 +19,7 @@ from zactor.message import Message
 from zactor.stateful.durable.client_sessions import ANSWER_SIZE
 from zactor.stateful.durable.entries import IDEMPOTENT, Entries, KeptAnswer
 from zactor.stateful.durable.idempotency import AnswerErased, digest
+from zactor.stateful.durable.kept_conversion import SHAPES_SIGN
 from zactor.stateful.erasing.answers import erased_answer
 from zactor.values.comparing import same
 from zactor.values.exact import exact_json
@@ -187,5 +188,7 @@ def _defaults(kind: type) -> list[tuple[str, Any]]:
 
 
 def _answer_size(answer: KeptAnswer) -> int:
-    """Return the bytes with which an answer counts towards `SIZE_MAX`."""
-    return ANSWER_SIZE + sum([own_size(part) if isinstance(part, bytes) else len(part) for part in answer])
+    """Return the bytes with which an answer counts towards `SIZE_MAX`. The id of its shapes does not count."""
+    kind, *parts = answer
+    sizes = [own_size(part) if isinstance(part, bytes) else len(part) for part in parts]
+    return ANSWER_SIZE + len(kind.partition(SHAPES_SIGN)[0]) + sum(sizes)
