@@ -173,13 +173,13 @@ def test_a_dead_letter_is_unexplained_unless_its_reason_is_known_to_explain(reas
 def test_a_message_for_an_actor_that_is_away_is_explained_if_that_actor_was_meant_to_run(reason, target, is_reported):
     account, witness = witnessed()
     for name in ("shop", "carts/0", "quitter", "returner"):
-        witness.created(name)
+        witness.created(name, {})
     witness.quit("quitter")
     witness.quit("returner")
 
     witness.undelivered(reason, "Note", "a", target, 1)
-    witness.created("shop/till")
-    witness.created("returner")
+    witness.created("shop/till", {})
+    witness.created("returner", {})
     account.close()
 
     assert [each.actor for each in account.troubles()] == [target] * is_reported

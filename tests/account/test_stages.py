@@ -231,7 +231,7 @@ def test_by_default_the_summary_has_each_kind_once_and_all_tests_pass(pytester, 
             "  unexplained: oven raised OverflowError at * in Oven.burn() (test_ovens.py:6): too hot",
             "    if that is meant, call allow_failures(OverflowError) of the stage",
             "test_ovens.py::test_slow",
-            "  unexplained: oven keeps its mailbox shut in Oven.wait()*",
+            "  unexplained: the test has ended while oven keeps its mailbox shut in Oven.wait()*",
             "2 unexplained; with the setting `zactor_unexplained = fail`, such a test fails",
         ]
     )

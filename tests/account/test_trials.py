@@ -16,7 +16,7 @@ SOURCE = """
 import json
 from collections import defaultdict
 
-from zactor import Actor, Failure, Refused, Ref, Workload, method
+from zactor import Actor, Failure, Refused, Ref, Secret, Workload, method
 from zactor.judges import about
 
 CACHE = defaultdict(list)
@@ -48,6 +48,8 @@ class Parser(Actor):
             {}["term"]
         if self.count == 5 and self.bug == "wrapped":
             raise RuntimeError("gave up") from Refused()
+        if self.count == 5 and self.bug == "secret":
+            raise LookupError(f"no account for {Secret('sesame' * 2).reveal()}")
         if self.bug == "variables":
             CACHE["a"].append(1)
             Parser.totals[0] += 1
@@ -57,6 +59,12 @@ class Parser(Actor):
     def write(self) -> None:
         if self.bug == "refuses":
             raise Refused("no")
+
+    @method
+    async def ping(self) -> None:
+        await self.sleep(0.01)
+        if self.bug == "refuses" or self.count == 1:
+            raise Refused("not now")
 
     @method
     def late(self) -> None:
@@ -79,6 +87,7 @@ class User(Workload):
                     self.answered(operation, await self.ask(self.parser, getattr(Parser, function)()))
                 except Failure as failure:
                     self.unknown(operation, failure)
+            self.tell(self.parser, Parser.ping())
             if self.number and self.now_ns() - self.began_ns < 1e8 and self.is_alone:
                 self.tell(self.parser, Parser.late())
             await self.sleep(0.2)
@@ -87,6 +96,23 @@ class User(Workload):
         super().on_start()
         self.began_ns = self.now_ns()
         self.is_alone = self._cell.kernel.world.sim.knobs.is_instant  # true only in the short runs of a seed
+
+
+class Writer(Workload):
+    parser: Ref[Parser]
+
+    async def run(self) -> None:
+        while True:
+            operation = self.invoke("write", 1)
+            try:
+                self.answered(operation, await self.ask(self.parser, Parser.write()))
+            except Failure as failure:
+                self.unknown(operation, failure)
+            await self.sleep(0.2)
+
+
+def misspelt(actors):
+    return "found" if actors.get("prser") or "parser/child" in actors or ("parser" in actors) is None else None
 
 
 @about(Other)
@@ -110,11 +136,11 @@ def sim(tmp_path, monkeypatch, capsys):
     module = f"parsing_{next(_numbers)}"
     (tmp_path / f"{module}.py").write_text(SOURCE)
 
-    def run(*words, bug="", keys="", faults=FAULTS):
+    def run(*words, bug="", keys="", faults=FAULTS, workload="User"):
         nemesis = f"nemesis: [{faults}]" if faults else ""
         (tmp_path / "t.yaml").write_text(
             f"name: t\nnodes: {{parser: {{kind: ./{module}.py:Parser, settings: {{bug: '{bug}'}}}}}}\n"
-            f"sim: {{workload: ./{module}.py:User, {keys.replace('FILE', f'./{module}.py')}}}\n{nemesis}\n"
+            f"sim: {{workload: ./{module}.py:{workload}, {keys.replace('FILE', f'./{module}.py')}}}\n{nemesis}\n"
         )
         code = zactor(["sim", *(words or ("t.yaml", "--seed", "1")), "--record", "off"])
         return code, *capsys.readouterr()
@@ -250,6 +276,35 @@ def test_an_invariant_that_has_not_seen_its_class_is_reported(sim):
     _, out, _ = sim(keys="settles: [FILE:of_others]")
 
     assert ":of_others has seen no Other" in out
+
+
+def test_a_name_that_an_invariant_never_finds_is_reported_unless_it_may_be_that_of_a_child(sim):
+    _, [row] = rows(sim, keys="judges: [FILE:misspelt]")
+
+    [trouble] = row["unexplained"]
+    assert (trouble["allow"], trouble["detail"]) == (["prser"], "`actors` never has that name. Did you mean 'parser'?")
+
+
+def test_clients_that_read_nothing_back_are_reported(sim):
+    _, out, _ = sim(keys="judges: [linearizable]", workload="Writer")
+
+    assert "unchecked: the clients have recorded no read of a key that they wrote" in out
+
+
+def test_handlers_that_always_raise_are_listed_and_fail_nothing(sim):
+    code, out, _ = sim(bug="refuses", keys="unexplained: fail, allow: [write]")
+
+    *_, head, first, second = out.splitlines()
+    assert (code, head) == (0, "handlers that always raised an exception: 2")
+    assert (first.split()[-1], second.split()[-1]) == ("Parser.write", "Parser.ping")
+
+
+def test_a_revealed_secret_is_masked(sim, tmp_path):
+    _, out, _ = sim(bug="secret")
+
+    [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
+    assert "no account for ***" in out
+    assert "sesamesesame" not in bundle.read_text()
 
 
 def test_a_shipped_invariant_declares_its_class():

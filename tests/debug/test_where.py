@@ -14,7 +14,7 @@ import pytest
 
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
-from zactor.live import masking
+from zactor.values import masking
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import msgspec
 import pydantic
 import pytest
 
-from zactor.live import masking
+from zactor.values import masking
 from zactor.values.secret import BLANK, MARK, Secret
 
 PASSWORD = "pa/ss \"wo\\rd'ä"

@@ -152,6 +152,7 @@ def test_a_peer_that_differs_is_degraded_and_goes_on(group_of, kind, is_busy):
 
     assert group.degraded() == [odd]
     [event] = group.stage.logged("state_differs")
+    assert [each.what for each in group.stage._account._account] == [f"{odd} logged state_differs"]
     assert event["first_index"] == agreed + 1 <= event["last_index"] <= agreed + 7
     assert f"repair {odd}" in group.status(odd).trouble
     group.stage.kill(group.followers()[1], stay=True)

@@ -100,6 +100,17 @@ async def bug() -> None:
     raise KeyError("the bug")
 
 
+@app.post("/task")
+async def task(request: Request, is_awaited: bool) -> None:
+    async def fail() -> None:
+        raise LookupError("the task")
+
+    request.app.state.task = asyncio.create_task(fail())
+    await asyncio.sleep(1)
+    if is_awaited:
+        await asyncio.gather(request.app.state.task, return_exceptions=True)
+
+
 @app.post("/run")
 async def run() -> Any:
     await app.state.zactor.start("slow:1", Add(amount=7))

@@ -17,7 +17,7 @@ from nodes.gateway.asgi.actor import AsgiGateway
 from tests.testing.routes_app import Add, Tally, events
 from zactor import Actor, AsyncClient, Down, Topic, Up, on
 from zactor.errors import UserError
-from zactor.testing import Simulated, Stage
+from zactor.testing import Simulated, Stage, unexplained
 from zactor.testing.stage import in_virtual_time
 
 pytestmark = [pytest.mark.platform, pytest.mark.costly]
@@ -51,6 +51,24 @@ def test_errors_have_their_statuses(stage: Stage) -> None:
 
     assert {path: web.post(path).status_code for path in STATUSES} == STATUSES
     assert "KeyError: 'the bug'" in stage.logged("app_failed", "web")[-1]["traceback"]
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("/bug", "web raised KeyError"),
+        ("/task?is_awaited=false", "web raised LookupError"),
+        ("/task?is_awaited=true", ""),
+        ("/misbehave/refuse", ""),
+        ("/misbehave/late", ""),
+    ],
+)
+def test_an_exception_of_the_app_is_in_the_account(path: str, expected: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unexplained, "mode", "fail")
+
+    with pytest.raises(AssertionError, match=expected) if expected else contextlib.nullcontext(), Simulated(1) as stage:
+        stage.add_topology(TOPOLOGY)
+        assert stage.asgi("web").post(path).status_code not in (404, 422)
 
 
 @pytest.mark.live

@@ -9,8 +9,8 @@ import pytest
 
 from tests.tracing.traced import TRACE_ID, Back, Look, Traced, failure_records
 from zactor import Actor, ActorFailed, Refused, Secret, Supervision, on
-from zactor.live import masking
 from zactor.tracing.failures import COPIES_MAX, are_wanted, masked_copy, write_record
+from zactor.values import masking
 
 PASSWORD = "hunter2-of-tracing"
 

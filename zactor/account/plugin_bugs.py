@@ -16,3 +16,10 @@ def note_bug(actor: Actor, where: str, error: BaseException) -> None:
     cell = actor._cell
     if cell.witness is not None:
         cell.witness.raised(cell.name, where, error)
+
+
+def note_mistake(actor: Actor, event: str, detail: str) -> None:
+    """Tell the witness of a bug that has raised no exception. `event` is the log event that reports the bug."""
+    cell = actor._cell
+    if cell.witness is not None:
+        cell.witness.erred(cell.name, event, f"logged {event}", detail)

@@ -52,7 +52,7 @@ def holding_trouble(actor: str, handler: OpenHandlers, unready: Trouble | None =
     if unready is not None and place:
         trouble = replace(trouble, what=f"{unready.what}, and is still")
     return replace(
-        trouble, place=place, detail=f"it has waited for {handler.age_ns / 1e9:.1f} s, now for {handler.awaits}"
+        trouble, place=place, detail=f"it began {handler.age_ns / 1e9:.1f} s ago, and awaits {handler.awaits}"
     )
 
 

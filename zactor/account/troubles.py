@@ -8,8 +8,8 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
+from zactor.values.masking import masked_text
 from zactor.values.phrases import counted, shortened
-from zactor.values.secret import Secret
 from zactor.values.text import one_line
 
 KINDS_MAX = 100
@@ -85,7 +85,7 @@ def unchecked(what: str, name: str) -> Trouble:
 
 def detail_of(text: str) -> str:
     """Return the start of a text of the user's, without secrets."""
-    return shortened(Secret.masked(text).strip(), DETAIL_LENGTH_MAX)
+    return shortened(masked_text(text).strip(), DETAIL_LENGTH_MAX)
 
 
 def place_of(call: str) -> str:

@@ -6,8 +6,8 @@ The decision needs the exception itself, which no other process has. So it is ma
 from __future__ import annotations
 
 import traceback
-from collections.abc import Callable
-from typing import TypeAlias
+from collections.abc import Callable, Mapping
+from typing import Any, TypeAlias
 
 import msgspec
 
@@ -16,6 +16,8 @@ from zactor.errors import DiskFailed, Failure, Refused, TooLarge, is_own_file, i
 from zactor.kernel.cell import Wait
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.system.stacks import StackCall, users_calls
+from zactor.values.masking import hide, hide_settings, masked_text
+from zactor.values.secret import Secret
 
 CAUSES_MAX = 100
 """The most causes of an exception that are followed. They may form a ring."""
@@ -51,20 +53,18 @@ Record: TypeAlias = Unexplained | Misaddressed | Life
 
 
 class KernelWitness:
-    """The `Witness` of any number of kernels. It gives its records to `note`. `masked` hides further secrets."""
+    """The `Witness` of any number of kernels. It gives its records to `note`, with all known secrets masked."""
 
-    def __init__(
-        self, note: Callable[[Record], None], now_s: Callable[[], float], masked: Callable[[str], str] = str
-    ) -> None:
+    def __init__(self, note: Callable[[Record], None], now_s: Callable[[], float]) -> None:
         self._note = note
         self._now_s = now_s
-        self._masked = masked
+        Secret.on_reveal = hide  # `Secret.masked` would change the errors that actors get, and so a seed's hash
 
     def raised(self, actor: str, where: str, error: BaseException, text: str = "") -> None:
         """Note an exception that has left the code of an actor, unless it is explained."""
         has_timed_out = where == "step" and error.__traceback__ is None  # the step has raised nothing
         if not (has_timed_out or is_explained(error)):
-            detail = detail_of(self._masked(text or _text_of(error)))
+            detail = detail_of(text or _text_of(error))
             self._note(Unexplained(exception_trouble(actor, where, error, detail, self._now_s())))
 
     def erred(self, actor: str, name: str, what: str, detail: str = "") -> None:
@@ -72,11 +72,11 @@ class KernelWitness:
         trouble = Trouble(
             sort="mistake",
             kind=f"{node_of(actor)} {what}",
-            what=f"{self._masked(actor)} {what}",
+            what=f"{masked_text(actor)} {what}",
             allow=(name,),
             actor=actor,
             at_s=self._now_s(),
-            detail=detail_of(self._masked(detail)),
+            detail=detail_of(detail),
         )
         self._note(Unexplained(trouble))
 
@@ -88,17 +88,18 @@ class KernelWitness:
         trouble = Trouble(
             sort="dead_letter",
             kind=f"{message} for {node_of(target)} is {'lost' if reason in AWAY_REASONS else reason}",
-            what=self._masked(f"{message}{source} to {target} became a dead letter ({reason})"),
+            what=masked_text(f"{message}{source} to {target} became a dead letter ({reason})"),
             allow=(message,),
             actor=target,
             count=count,
             at_s=self._now_s(),
-            detail=detail_of(self._masked(detail)),
+            detail=detail_of(detail),
         )
         self._note(Misaddressed(target, trouble) if reason in AWAY_REASONS else Unexplained(trouble))
 
-    def created(self, actor: str) -> None:
+    def created(self, actor: str, settings: Mapping[str, Any]) -> None:
         """Note that an actor exists."""
+        hide_settings(settings)
         self._note(Life(actor))
 
     def quit(self, node: str) -> None:

@@ -59,9 +59,21 @@ def unchecked(operations: Sequence[Operation], *, are_transactions: bool, has_ow
     if are_transactions:
         yield from _of_transactions(operations)
     elif not (silent or has_own_rules) and not calls.keys().isdisjoint(_READS | _WRITES):
-        written = {each.call.key for each in operations if each.call.function in _WRITES and each.outcome != "failed"}
-        read = {each.call.key for each in answered if each.call.function in _READS or each.call.result is not None}
-        yield from _of_keys(written, read)
+        yield from _of_keys(*_written_and_read(operations))
+
+
+def has_read_back(operations: Sequence[Operation]) -> bool | None:
+    """Return whether any written key was also read. Return None if nothing was written, or if each read has failed."""
+    written, read = _written_and_read(operations)
+    if not written or (not read and any(each.call.function in _READS for each in operations)):
+        return None
+    return not written.isdisjoint(read)
+
+
+def _written_and_read(operations: Sequence[Operation]) -> tuple[set[Any], set[Any]]:
+    answered = (each.call for each in operations if each.outcome == "ok")
+    written = {each.call.key for each in operations if each.call.function in _WRITES and each.outcome != "failed"}
+    return written, {each.key for each in answered if each.function in _READS or each.result is not None}
 
 
 def doubts_of_times(operations: Sequence[Operation], *, needs_times: bool) -> Iterator[str]:

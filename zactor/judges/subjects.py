@@ -6,15 +6,18 @@ for a node with keys or copies. Both would pass for ever. So `SubjectWatch` note
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, MutableMapping
+from collections.abc import Callable, Collection, Iterable, Mapping, MutableMapping
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from msgspec.structs import replace
+
 from zactor.account.expectations import Expectations
-from zactor.account.troubles import Trouble, node_of
+from zactor.account.troubles import Trouble, node_of, unchecked
 from zactor.actor import Actor
 from zactor.errors import is_own_module
 from zactor.plugins import registry
 from zactor.seams.seam import Seam
+from zactor.values.text import did_you_mean
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
@@ -28,6 +31,9 @@ ReadEntities = Callable[[Iterable["Cell"]], Mapping[str, Actor]]
 """Returns the committed entities of the shards that these cells lead, by address. One function serves one run."""
 
 ENTITY_READERS: Seam[Callable[[ReadFile], ReadEntities]] = Seam("entity_readers")
+
+MISSED_MAX = 100
+"""The most names that are remembered because an invariant has not found them."""
 
 _ABOUT = "__zactor_about__"
 
@@ -64,6 +70,19 @@ class RunningActors(dict[str, Actor]):
 
     _read: Callable[[RunningActors], Mapping[str, Actor]] | None = None
     _shown: Mapping[str, Actor] | None = None  # what the running invariant has got from `entities`
+    _missed: set[str] | None = None  # the names that invariants have looked for in vain
+
+    def __contains__(self, name: object) -> bool:
+        return dict.__contains__(self, name) or self._miss(name)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        """Return the actor with this name if it runs, or else `default`. zactor reports a name that fits no node."""
+        return self[name] if name in self else default  # noqa: SIM401
+
+    def _miss(self, name: object) -> bool:
+        if self._missed is not None and isinstance(name, str) and len(self._missed) < MISSED_MAX:
+            self._missed.add(name)
+        return False
 
     @property
     def entities(self) -> Mapping[str, Actor]:
@@ -84,11 +103,13 @@ class SubjectWatch:
         self._read_file = read_file
         self._read_entities: ReadEntities | None = None
         self._watched: list[_WatchedInvariant] = []
+        self._missed: set[str] = set()
 
     def new_actors(self) -> RunningActors:
         """Return an empty argument for the invariants."""
         actors = RunningActors()
         actors._read = self._entities_of
+        actors._missed = self._missed
         return actors
 
     def watch(self, invariants: MutableMapping[str, Any], name: str, *, may_have_shards: bool) -> None:
@@ -105,8 +126,14 @@ class SubjectWatch:
             self._read_entities = ENTITY_READERS.get("an invariant that reads entities")(self._read_file)
         return self._read_entities(cells)
 
-    def add_to(self, expectations: Expectations) -> None:
-        """Note for each invariant whether it has seen its subject."""
+    def add_to(self, expectations: Expectations, created: Collection[str]) -> None:
+        """Note for each invariant whether it has seen its subject. `created` has the names of all actors of the run."""
+        parents = {each.partition("/")[0] for each in created}
+        for name in sorted(self._missed):
+            parent, slash, _ = name.partition("/")  # a replica or a child may be absent by right
+            what = f"an invariant has looked in vain for {name!r}"
+            lack = replace(unchecked(what, name), detail=f"`actors` never has that name.{did_you_mean(name, created)}")
+            expectations.expect(lack, is_met=name in created or bool(slash and parent in parents))
         for each in self._watched:
             if each.has_subject():
                 expectations.expect(each.lack(), is_met=each.has_seen)

@@ -37,8 +37,8 @@ class Witness(Protocol):
     def undelivered(self, reason: str, message: str, sender: str, target: str, count: int, detail: str = "") -> None:
         """So many messages have become dead letters."""
 
-    def created(self, actor: str) -> None:
-        """A node or a child exists from now on."""
+    def created(self, actor: str, settings: Mapping[str, Any]) -> None:
+        """A node or a child exists from now on. Its settings may have secrets."""
 
     def quit(self, node: str) -> None:
         """A node has stopped, although nobody has told it to."""

@@ -17,8 +17,8 @@ import msgspec
 
 from zactor.clocks import hlc
 from zactor.debug.runlog import OLDER, ROTATED, events_through
-from zactor.live.masking import masked_line, masked_text
 from zactor.values.event_names import PRINTED as PRINTED
+from zactor.values.masking import masked_line, masked_text
 from zactor.values.text import readable
 from zactor.values.words import lenient, plain_or
 

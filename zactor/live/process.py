@@ -30,7 +30,7 @@ from zactor.kernel.formats.reports import CodeReport
 from zactor.kernel.queries.inspection import activity
 from zactor.kernel.scheduler import Kernel
 from zactor.kernel.versions import layouts_of
-from zactor.live import masking, telemetry, tells
+from zactor.live import telemetry, tells
 from zactor.live.assignment import Assignment as Assignment
 from zactor.live.assignment import Command as Command
 from zactor.live.assignment import ProcessReport as ProcessReport
@@ -60,6 +60,7 @@ from zactor.system.own_process import keep_freed_memory
 from zactor.topology.facts import interface_of
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
+from zactor.values import masking
 
 STOP_S = 0.8
 """Seconds for the last messages of nodes that have stopped to be sent."""
@@ -128,7 +129,7 @@ class NodeProcess:
         self.world.hooks.on_disk_failure = self._all_stopped.set  # a stop would else wait in vain
         self._account = AccountFile(Path(assignment.account)) if assignment.account else None
         if self._account is not None:
-            self.world.hooks.witness = KernelWitness(self._account.note, time.monotonic, masking.masked_text)
+            self.world.hooks.witness = KernelWitness(self._account.note, time.monotonic)
         telemetry.connect(self.world, self._export)
         self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
         if assignment.image:

@@ -22,10 +22,10 @@ from zactor.debug import capture
 from zactor.debug.capture.listeners import Write, is_echo
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import StepOwner, stamps, step_owner
-from zactor.live import masking
 from zactor.live.logs import PRINTED, USER_MARK, Lines
 from zactor.tracing.current import entered, outgoing
 from zactor.tracing.w3c import log_fields
+from zactor.values import masking
 from zactor.values.event_names import with_key
 from zactor.values.secret import Secret
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from zactor.account.plugin_bugs import note_mistake
 from zactor.context import ClusterClock
 from zactor.message import Message
 from zactor.units import format_duration
@@ -226,6 +227,7 @@ class Digests:
                 "code, and restart the peers"
             )
             self._member.log.error("snapshot_incomplete", because=self.snapshot_doubt)
+            note_mistake(self._member, "snapshot_incomplete", self.snapshot_doubt)
         else:
             self.comparison.give_up()
             because = (

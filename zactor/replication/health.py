@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from zactor.account.plugin_bugs import note_bug
+from zactor.account.plugin_bugs import note_bug, note_mistake
 from zactor.units import format_duration
 
 from .comparing import Difference
@@ -214,6 +214,7 @@ class MachineHealth:
                 others=difference.others,
                 because=self._describe(difference),
             )
+            note_mistake(self._member, "state_differs", self._describe(difference))
         elif difference is None and self._difference is not None:
             log.info("state_differs_no_more", because="its digest is that of most peers, or none can be compared")
         self._difference = difference

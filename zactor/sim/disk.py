@@ -268,6 +268,7 @@ class Machine(MemoryDisk):
         self._folders: dict[Key, SimFolder] = {}
         self.failing_syncs = 0  # how many of the next syncs fail
         self.misdirected_reads = 0  # how many of the next reads return bytes from a wrong place
+        self.has_misread = False
         self.slowness = 1
         self.slow_left_ns: Callable[[], int] | None = None  # returns the time until the end of that fault
         self.stalled: list[Callable[[], None]] | None = None  # the ends of the syncs that wait, during a stall
@@ -473,6 +474,7 @@ class Machine(MemoryDisk):
         found = super()._read(operation)
         if self.misdirected_reads and found and _is_of_a_node((operation.folder, operation.file)):
             self.misdirected_reads -= 1
+            self.has_misread = True
             own = [file for key, file in self.files.items() if key[0] == operation.folder and _is_of_a_node(key)]
             other = self.rng.pick([file for file in own if len(file) >= len(found)])
             offset = self.rng.below(len(other) - len(found) + 1)

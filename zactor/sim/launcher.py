@@ -172,6 +172,15 @@ class SimLauncher:
             missing += [name + because for name in member.missing()]
         return missing
 
+    def unready(self, is_due: Callable[[str], bool]) -> dict[str, str]:
+        """Return the `missing` nodes of the processes that are due, each with the reason if it will not come back.
+
+        A process that has given up after a misdirected read is left out: it has taken its files for damaged.
+        """
+        due = (each for name, each in self.members.items() if is_due(name))
+        members = (each for each in due if not (each.gone and self._sim.machines[each.process.name].has_misread))
+        return {node: each.gone or "" for each in members for node in each.missing()}
+
     def at_place(self, place: str) -> list[str]:
         """Return the processes at a place, such as `host:b`."""
         return [process.name for process in at_place(self.topology, place)] if self.topology else []

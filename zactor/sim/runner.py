@@ -794,11 +794,7 @@ class TrialRun:
 
     def _stragglers(self) -> dict[Straggler, Trouble]:
         """Describe all that is not at rest, except in the processes whose files a fault has damaged."""
-        unready: dict[str, str] = {}
-        for process, member in self._launcher.members.items():
-            if process not in self._nemesis.damaged:
-                unready |= dict.fromkeys(member.missing(), member.gone or "")
-        return stragglers_in(unready, self._work())
+        return stragglers_in(self._launcher.unready(lambda name: name not in self._nemesis.damaged), self._work())
 
     def _work(self) -> dict[str, ActorWork]:
         worlds = (each.world for name, each in self._launcher.members.items() if name not in self._nemesis.damaged)
@@ -816,7 +812,7 @@ class TrialRun:
         if result.rule == UNEXPLAINED:
             result = msgspec.structs.replace(result, because=troubles[0].sentence())
         expectations = self._account.expectations()
-        self._subjects.add_to(expectations)
+        self._subjects.add_to(expectations, self._account.created)
         return msgspec.structs.replace(result, unexplained=troubles, expectations=expectations)
 
     def _idle(self) -> str:

@@ -9,6 +9,9 @@ from zactor.account.run_account import RunAccount
 from zactor.account.troubles import Trouble, unchecked
 from zactor.account.witness import Record, Unexplained
 from zactor.errors import raised_class
+from zactor.judges.judge import NAMES
+from zactor.judges.models import BUILT_IN
+from zactor.judges.remarks import has_read_back
 from zactor.sim.aimless import aimless_warnings
 from zactor.sim.seen import UNEXPLAINED, ClientHistory
 from zactor.topology.model import Topology
@@ -37,6 +40,7 @@ class TrialAccount:
         self._account = RunAccount(trial.allow, self._on_trouble)
         self.add = self._account.add
         self.close = self._account.close
+        self.created = self._account.created
         self.failure: Trouble | None = None
         history.is_excused = self._is_excused
 
@@ -79,4 +83,9 @@ class TrialAccount:
         """Return what this run has expected of the clients' functions."""
         found = Expectations(used=set(self._account.used))
         found.expect_answers(self._history.calls, self._history.answered_functions)
+        history = self._history.history
+        if history.model in BUILT_IN and not set(self._trial.judges).isdisjoint(NAMES):
+            what = "the clients have recorded no read of a key that they wrote, so the judge could find nothing"
+            if (is_met := has_read_back(history.operations())) is not None:
+                found.expect(unchecked(what, "read"), is_met=is_met)
         return found

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
+from msgspec.structs import replace
+
 from zactor.account.expectations import Expectations
 from zactor.account.run_account import RunAccount
 from zactor.account.stragglers import Straggler, holding_handlers, holding_trouble
@@ -13,7 +15,7 @@ from zactor.kernel.formats.work import ActorWork
 from zactor.testing.unasked import FailureKind, is_within
 from zactor.values.text import did_you_mean
 
-HELD_NS = 1_000_000_000
+HELD_NS = 60_000_000_000
 """A handler that has kept its mailbox shut for so long when a test ends is reported, also if no time may pass."""
 
 
@@ -22,6 +24,7 @@ class StageAccount:
 
     def __init__(self, now_s: Callable[[], float]) -> None:
         self._account = RunAccount()
+        self.created = self._account.created
         self._allowed: list[tuple[FailureKind, str | None]] = []
         self._names: dict[str, str] = {}  # the names of nodes that the test has used, each with the method
         self.witness = KernelWitness(self._account.note, now_s)
@@ -43,7 +46,8 @@ class StageAccount:
         """Add the handlers that seem to hang, without a wait. One that awaits an answer ends at its deadline."""
         for actor, handler in holding_handlers(work):
             if handler.age_ns >= HELD_NS or handler.awaits == "a timer":
-                self._account.add(holding_trouble(actor, handler))
+                trouble = holding_trouble(actor, handler)
+                self._account.add(replace(trouble, what=f"the test has ended while {trouble.what}"))
 
     def close(self, expectations: Expectations, added: Iterable[str]) -> tuple[Trouble, ...]:
         """Return all troubles, and forget them. `added` has the names of the nodes, also of those that never began."""

@@ -120,6 +120,11 @@ class StageClients:
             stage._advance(LOOK_S, condition)
         return condition()
 
+    def note_failed_tasks(self) -> None:
+        """Put the exceptions of the apps' tasks in the account, unless somebody has awaited such a task."""
+        for error in self.loop.unretrieved_errors() if self.apps else ():
+            self._stage._account.witness.raised(" or ".join(self.apps), "task", error)
+
     def close(self) -> None:
         """End all tasks, and the loop."""
         with self._undo, contextlib.closing(self.loop):

@@ -21,11 +21,13 @@ import sys
 import threading
 import time
 from asyncio.tasks import _enter_task, _leave_task
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextvars import Context
-from typing import Any
+from typing import Any, TypeVar
 
 from zactor.sim.heap import Heap
+
+T = TypeVar("T")
 
 THREAD_PATIENCE_S = 5.0
 """Real seconds for which time waits for a thread. A thread that takes longer counts as a service in the background."""
@@ -63,6 +65,7 @@ class StageLoop(asyncio.SelectorEventLoop):
         self._alarms_ns: set[int] = set()
         self._jobs: set[asyncio.Future[Any]] = set()  # of executors
         self._awaited_by_threads: set[asyncio.Task[Any]] = set()
+        self._failed_tasks: list[asyncio.Task[Any]] = []
         self._background_threads = 0
         self._patient_until_s = 0.0
         self._earlier_threads = set(threading.enumerate())
@@ -73,7 +76,17 @@ class StageLoop(asyncio.SelectorEventLoop):
         self._clock_resolution = 1e-6  # after virtual months, a float has no nanoseconds left
         self.uses_real_world = False
 
+    def create_task(self, coro: Coroutine[Any, Any, T] | Generator[Any, None, T], **named: Any) -> asyncio.Task[T]:
+        """Start a task, and keep it if it fails. asyncio would log its exception only when the task is collected."""
+        task = super().create_task(coro, **named)
+        task.add_done_callback(lambda done: self._failed_tasks.append(done) if _is_unretrieved(done) else None)
+        return task
+
     # --- for the stage
+    def unretrieved_errors(self) -> list[BaseException]:
+        """Return the exceptions of the tasks whose result nobody has asked for."""
+        return [error for each in self._failed_tasks if _is_unretrieved(each) and (error := each.exception())]
+
     def run_until_idle(self) -> None:
         """Run all callbacks that are ready now. No virtual time passes."""
         self._is_planned = False
@@ -200,3 +213,8 @@ def _known_as_asyncio() -> Iterator[None]:
         yield
     finally:
         library.name = outer
+
+
+def _is_unretrieved(task: asyncio.Task[Any]) -> bool:
+    """Return whether a task has an exception that nobody has got. Each public way to look would retrieve it."""
+    return bool(task._log_traceback)

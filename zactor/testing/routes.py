@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import re
+import sys
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -49,9 +50,8 @@ class StageApp(httpx.BaseTransport):
         stage._backend.publish()
         clients.until(lambda: bool(cell.kernel.peers.nodes), TIMEOUT_S)
         self._context = contextvars.copy_context()
-        self._context.run(
-            sidecar.stage_log.set, lambda level, event, fields: cell.kernel.world.log(level, node, event, fields)
-        )
+        self._write = cell.kernel.world.log
+        self._context.run(sidecar.stage_log.set, self._log)
         self._actor: Any = None  # the incarnation of the node for which the app runs
         self._life: asyncio.Task[None] | None = None
         self._answer: Callable[..., Awaitable[None]] | None = None
@@ -86,6 +86,12 @@ class StageApp(httpx.BaseTransport):
         if self._life is not None:
             self._cancel()
             self._clients.until(self._life.done, END_S)
+
+    def _log(self, level: str, event: str, fields: dict[str, Any]) -> None:
+        """Write an event of the gateway. It logs an exception of the app as an error, while it handles it."""
+        self._write(level, self._node, event, fields)
+        if level == "error" and (error := sys.exception()) is not None:
+            self._stage._account.witness.raised(self._node, "app", error)
 
     def _cancel(self) -> None:
         for task in (*self._requests, self._life):

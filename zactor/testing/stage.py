@@ -853,8 +853,10 @@ class Stage(RunCalls):
                 self._await_stragglers()
             else:  # further time could call real code after the test's patches have gone
                 self._account.add_held(self._work())
+            if self._clients is not None:
+                self._clients.note_failed_tasks()
             if self.__invariants is not None:
-                self.__invariants.subjects.add_to(expectations)
+                self.__invariants.subjects.add_to(expectations, self._account.created)
         troubles = self._account.close(expectations, [*self._kinds, *self._environments, *self._sharded])
         if not has_failed:
             unexplained.report(troubles)

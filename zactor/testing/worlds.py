@@ -209,8 +209,7 @@ class SimulatedBackend:
         return not (is_paused or self.is_damaged(process) or self.launcher.is_held(process))
 
     def unready(self) -> dict[str, str]:
-        members = [each for name, each in self.launcher.members.items() if self.is_unharmed(name)]
-        return {node: each.gone or "" for each in members for node in each.missing()}
+        return self.launcher.unready(self.is_unharmed)
 
     def is_idle(self, world: ProcessWorld) -> bool:
         """Return whether a process has no pass to make, and waits for no disk and no handshake that can end."""

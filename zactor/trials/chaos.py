@@ -347,6 +347,7 @@ class ChaosTrial:
             await self._wait(LONGER_FOR_RARE * trial.heal_ns, lambda: not self._history.late(names))
         self._check_logs()
         if late := self._history.late(names):
+            await self._await_stragglers()  # they may be the cause
             raise TrialEnd(
                 "stuck", f"{span_s} s after the faults had ended, {', '.join(late)} had made no progress", "progress"
             )

@@ -1,7 +1,7 @@
 """Finds the handlers and the lines of a user's actors that simulated runs have never executed.
 
-Handlers are watched in every campaign, so that must be free: each is wrapped, and the wrapper removes itself at its
-first call. Lines need a trace function, which slows every call down, and so are watched only on request.
+Handlers are watched in every campaign, so that must be free: each is wrapped, and the wrapper removes itself when the
+handler first returns. Lines need a trace function, which slows every call down, and so are watched only on request.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import functools
 import inspect
 import sys
 import tokenize
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Coroutine, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from types import CodeType, FrameType
@@ -41,6 +41,8 @@ class CodeCoverage(msgspec.Struct):
 
     handlers: set[HandlerPlace] = set()
     handlers_run: set[HandlerPlace] = set()
+    handlers_raised: set[HandlerPlace] = set()
+    handlers_returned: set[HandlerPlace] = set()
     lines: dict[str, set[int]] = {}
     lines_run: dict[str, set[int]] = {}
 
@@ -48,6 +50,8 @@ class CodeCoverage(msgspec.Struct):
         """Add the coverage of other runs."""
         self.handlers |= other.handlers
         self.handlers_run |= other.handlers_run
+        self.handlers_raised |= other.handlers_raised
+        self.handlers_returned |= other.handlers_returned
         for ours, theirs in ((self.lines, other.lines), (self.lines_run, other.lines_run)):
             for file, lines in theirs.items():
                 ours.setdefault(file, set()).update(lines)
@@ -55,6 +59,10 @@ class CodeCoverage(msgspec.Struct):
     def missed_handlers(self) -> list[HandlerPlace]:
         """Return the handlers that never got a message, in the order of the source."""
         return sorted(self.handlers - self.handlers_run)
+
+    def failing_handlers(self) -> list[HandlerPlace]:
+        """Return the handlers that have raised an exception and have never returned, in the order of the source."""
+        return sorted(self.handlers_raised - self.handlers_returned)
 
     def missed_spans(self, file: str) -> list[range]:
         """Return the stretches of a file in which no line ran. Comments and empty lines do not end a stretch."""
@@ -87,7 +95,7 @@ def covering(topology: Topology, *, has_lines: bool = False) -> Iterator[CodeCov
                 by_function.setdefault(handler.function, []).append(handler)
         for function, handlers in by_function.items():
             if (place := _place_of(function)) is not None:
-                stack.callback(_watch_first_call(handlers, functools.partial(coverage.handlers_run.add, place)))
+                stack.callback(_watch_until_return(handlers, place, coverage))
         if has_lines:
             stack.callback(sys.settrace, sys.gettrace())
             sys.settrace(_line_tracer(coverage.lines_run, files))
@@ -131,22 +139,39 @@ def _has_run_own(kind: type[Actor], run: set[HandlerPlace]) -> bool:
     return any(place.name.rpartition(".")[0] == kind.__qualname__ for place in run)
 
 
-def _watch_first_call(handlers: list[Handler], on_call: Callable[[], None]) -> Callable[[], None]:
-    """Have `on_call` called when the common function of these entries first runs. Return a function that stops that."""
+def _watch_until_return(handlers: list[Handler], place: HandlerPlace, coverage: CodeCoverage) -> Callable[[], None]:
+    """Watch the common function of these entries until it first returns. Return a function that stops that."""
     function = handlers[0].function
+    is_async = inspect.iscoroutinefunction(inspect.unwrap(function))
 
     def restore() -> None:
         for handler in handlers:
             handler.function = function
 
-    @functools.wraps(function)
-    def first(*values: Any, **named: Any) -> Any:
+    def returned(result: Any) -> Any:
         restore()
-        on_call()
-        return function(*values, **named)
+        coverage.handlers_returned.add(place)
+        return result
+
+    async def awaited(coroutine: Coroutine[Any, Any, Any]) -> Any:
+        try:
+            return returned(await coroutine)
+        except Exception:
+            coverage.handlers_raised.add(place)
+            raise
+
+    @functools.wraps(function)
+    def watched(*values: Any, **named: Any) -> Any:
+        coverage.handlers_run.add(place)
+        try:
+            result = function(*values, **named)
+        except Exception:
+            coverage.handlers_raised.add(place)
+            raise
+        return awaited(result) if is_async and inspect.iscoroutine(result) else returned(result)
 
     for handler in handlers:
-        handler.function = first
+        handler.function = watched
     return restore
 
 

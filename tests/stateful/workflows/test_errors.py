@@ -17,10 +17,10 @@ from pydantic import BaseModel, ValidationError
 from tests.stateful.workflows.kinds import Declined, Go, charge, failures
 from tests.stateful.workflows.test_reports import after_a_crash
 from zactor import Actor, Secret, on
-from zactor.live import masking
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.durable.stored_errors import error_from, error_text, stored_error
+from zactor.values import masking
 from zactor.values.stored import dumps, loads
 
 

@@ -20,7 +20,7 @@ from zactor.cli.campaigns.failures import (
     shrunk,
 )
 from zactor.cli.campaigns.seeds import SeedReport, name_of
-from zactor.cli.campaigns.summary import CampaignSummary, coverage_lines, reason_of
+from zactor.cli.campaigns.summary import CampaignSummary, coverage_lines, failing_lines, reason_of
 from zactor.cli.campaigns.unexplained import CampaignAccount
 from zactor.cli.common import FAILED, OK, VIOLATION, say, shown
 from zactor.debug import capture
@@ -177,13 +177,14 @@ class Campaign:
         self._shows_changes = False
 
     def end(self) -> int:
-        """Print the summary, and return the exit code. A single seed has no summary, but for watched lines."""
+        """Print the summary, and return the exit code. A single seed shows only watched lines and failing handlers."""
         self.print_held(is_last=True)
         summary = self.summary
         if summary.count:
             self._account.say_unused()
-        if not self._as_json and (summary.count > 1 or summary.coverage.lines):
-            for line in summary.lines() if summary.count > 1 else coverage_lines(summary.coverage):
+        if not self._as_json:
+            of_one_seed = coverage_lines if summary.coverage.lines else failing_lines
+            for line in summary.lines() if summary.count > 1 else of_one_seed(summary.coverage):
                 sys.stdout.write(f"{line}\n")
         if self._warned and not self._as_json:
             finds = [

@@ -15,7 +15,7 @@ from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import SeedResult
 from zactor.sim.search.novelty import Novelty
 from zactor.sim.tally import DigitHistogram, Tally
-from zactor.trials.coverage import CodeCoverage
+from zactor.trials.coverage import CodeCoverage, HandlerPlace
 from zactor.units import format_duration
 from zactor.values.phrases import counted, plural
 from zactor.values.text import one_line
@@ -141,13 +141,24 @@ def _cost_lines(tally: Tally) -> Iterator[str]:
         yield f"latency of {one_line(function)}: median {median}, 95 % {high}, 99 % {higher}, longest {longest}"
 
 
+def failing_lines(coverage: CodeCoverage) -> Iterator[str]:
+    """Yield the lines that name the handlers which have never returned. Their exceptions may all be explained."""
+    if failing := coverage.failing_handlers():
+        yield f"handlers that always raised an exception: {len(failing)}"
+        yield from map(_handler_line, failing)
+
+
+def _handler_line(place: HandlerPlace) -> str:
+    return f"  {shown(Path(place.file))}:{place.line} {place.name}"
+
+
 def coverage_lines(coverage: CodeCoverage) -> Iterator[str]:
     """Yield the lines that name the handlers which never ran, and the lines of code, if these were watched."""
     missed = coverage.missed_handlers()
     if coverage.handlers:
         yield f"handlers that never ran: {len(missed) or 'none'} of {len(coverage.handlers)}"
-    for place in missed:
-        yield f"  {shown(Path(place.file))}:{place.line} {place.name}"
+    yield from map(_handler_line, missed)
+    yield from failing_lines(coverage)
     if not coverage.lines:
         return
     missed_count = sum(len(lines - coverage.lines_run.get(file, set())) for file, lines in coverage.lines.items())

@@ -82,8 +82,9 @@ class CampaignAccount:
     def last_lines(self, seeds: int) -> Iterator[str]:
         """Yield the line that repeats the count of the troubles, if there are any."""
         if self._kinds:
-            hidden = f" ({SHOWN_MAX} are shown; --json has all)" if len(self._kinds) > SHOWN_MAX else ""
-            count = f"{len(self._kinds)} unexplained{hidden}, in {self._seeds} of {counted(seeds, 'seed')}"
+            hidden = f" ({SHOWN_MAX} are shown; --json has more)" if len(self._kinds) > SHOWN_MAX else ""
+            at_least = "at least " if len(self._kinds) == KINDS_MAX else ""
+            count = f"{at_least}{len(self._kinds)} unexplained{hidden}, in {self._seeds} of {counted(seeds, 'seed')}"
             yield count_line(count, self._trial)
 
 

@@ -246,7 +246,7 @@ class Lifecycle:
             cell.dispatcher = Dispatcher(self._kernel, cell)
         self._kernel.cells[name] = cell
         if (witness := self._kernel.hooks.witness) is not None:
-            witness.created(name)
+            witness.created(name, given)
         return cell
 
     def boot(self, cell: Cell) -> None:
