@@ -216,6 +216,57 @@ def test_a_suspect_does_not_wait_for_the_end_of_a_stream() -> None:
     assert list(worker.held) == [stream.number, suspect.number]
 
 
+def stir(world: World, rng: Random) -> None:
+    """Let one thing happen to a pool of up to four workers."""
+    balancer = world.balancer
+    name = f"w{rng.randrange(4)}"
+    worker = balancer.workers.all.get(name)
+    match rng.choice(("admit", "admit", "answer", "answer", "kill", "drain", "withdraw")):
+        case "admit":
+            world.numbers += 1
+            request = Request(world.numbers, world.now_ns, key=rng.getrandbits(64), is_idempotent=rng.random() < 0.8)
+            setattr(request, rng.choice(("is_task", "is_stream", "is_job", "is_job", "is_patient")), True)
+            request.deadline_ns = 0 if request.is_job else world.now_ns + rng.choice((100, 5000)) * MS_NS
+            balancer.admit(request, world.now_ns)
+            world.ends[request.number] = []
+        case _ if worker is None:
+            balancer.join(name, places=rng.choice((None, Places(4))))
+        case "answer" if worker.held:
+            request, _ = next(iter(worker.held.values()))
+            world.answer(request, worker)
+        case "kill":
+            kill(world, name, comes_back=False)
+        case "drain":
+            balancer.drain(name, is_draining=rng.random() < 0.3)
+        case "withdraw" if balancer.backlog.retries:
+            request = rng.choice(list(balancer.backlog.retries.values()))
+            balancer.withdraw(request)
+            world.ends[request.number].append("withdrawn")
+    world.act(rng.choice((0, 1, 30)))
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("policy", ["late_binding", "round_robin", "ring"])
+@pytest.mark.parametrize("seed", range(5))
+def test_among_deaths_and_drains_each_request_ends_once_and_no_worker_stays_reserved(policy, seed) -> None:
+    world = World(policy, workers=0)
+    balancer = world.balancer
+    rng = Random(seed)
+    for _ in range(1500):
+        stir(world, rng)
+    balancer.join("last", places=Places(4))
+    for _ in range(1000):
+        for request, worker in world.under_way:
+            world.answer(request, worker)
+        world.act(50)
+
+    assert all(len(ends) == 1 for ends in world.ends.values())
+    assert any(each.deaths > 2 for each in world.sent)
+    assert max(Counter(each for each in world.sent if not each.is_idempotent or each.is_task).values()) == 1
+    assert not balancer.isolation.reserved
+    assert not any(each.is_reserved for each in balancer.workers.all.values())
+
+
 # --- whole pools in a simulation
 class Convert(Message[None], idempotent=True):
     number: int
