@@ -448,7 +448,8 @@ def _is_default(field: FieldDescription, plain: Any) -> bool:
 
 def _is_empty_too(field: FieldDescription, plain: Any) -> bool:
     """Return whether a value and a field's default are both empty, and the field cannot hold that value."""
-    if plain or not any(_is_default(field, each) for each in (None, "", [], {})):
+    empty_values: tuple[object, ...] = (None, "", [], {})
+    if plain or not any(_is_default(field, each) for each in empty_values):
         return False
     try:
         reader_of(field.type.annotation).part(field.type.annotation, encoded(plain))
