@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.account.planted import BROKEN, CORRECT, PLAIN_SORTS
+from tests.account.planted import BROKEN, CORRECT, PLAIN_SORTS, Planted
 from tests.live.running import tried
 from zactor import Failure, Refused
 from zactor.cli.main import run as zactor
@@ -100,3 +100,14 @@ def test_chaos_names_a_planted_bug(cell, tmp_path):
 
     if "did not come up: subject: subject failed" not in output:  # this `on_start` fails in the first start, too
         assert_named(cell, output)
+
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_chaos_names_a_task_of_a_library_that_nobody_awaits(tmp_path):
+    topology = Planted("plain", "", "none").write(tmp_path)
+    [module] = tmp_path.glob("app_*.py")
+    source = module.read_text().replace('self.in_thread(compute, "thread", job.number)', "await self.call(upload())")
+    module.write_text(f"{source}\nasync def upload():\n    asyncio.create_task(asyncio.to_thread(compute))\n")
+
+    assert "raised TypeError" in tried("chaos", str(topology), folder=tmp_path).stdout

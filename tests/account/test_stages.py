@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+from collections.abc import AsyncIterator
 
 import pytest
 
-from zactor import Actor, ActorFailed, Message, NeverAnswered, Ref, method, on
+from zactor import Actor, ActorFailed, Failure, Message, NeverAnswered, Ref, method, on
 from zactor.judges import about
+from zactor.kernel.queries.inspection import status
 from zactor.testing import Simulated, unexplained
 from zactor.testing.stage import in_virtual_time
 
@@ -47,6 +49,18 @@ class Oven(Actor):
     @method
     async def wait(self, seconds: float) -> None:
         await self.sleep(seconds)
+
+    @method(concurrency=2)
+    async def bake(self) -> None:
+        while True:
+            await self.sleep(1)
+
+    @method(interleave=True)
+    async def trays(self) -> AsyncIterator[int]:
+        yield "done"
+
+    def status(self) -> str:
+        raise Burnt("the display")
 
     @method
     def leave(self) -> None:
@@ -101,6 +115,30 @@ def troubles_of(world, act):
 )
 def test_a_mistake_is_reported_although_nobody_awaits_its_ask(world, message, expected):
     assert expected in troubles_of(world, lambda stage: stage.start_ask("oven", message))
+
+
+@worlds
+def test_a_wrong_item_of_a_stream_is_reported_although_its_reader_catches_the_failure(world):
+    def read(stage):
+        with pytest.raises(Failure):
+            list(stage.stream("oven", Oven.trays()))
+
+    assert "oven gave an answer to trays that cannot reach the asker" in troubles_of(world, read)
+
+
+@worlds
+def test_an_exception_of_a_hook_that_only_shows_something_is_reported(world):
+    assert "oven raised Burnt" in troubles_of(world, lambda stage: status(stage._cell("oven")))
+
+
+@worlds
+@pytest.mark.parametrize(("count", "is_reported"), [(2, False), (3, True)])
+def test_handlers_that_keep_all_their_places_are_reported_if_a_message_waits(world, count, is_reported):
+    def bake(stage):
+        for _ in range(count):
+            stage.tell("oven", Oven.bake())
+
+    assert ("oven keeps messages waiting in Oven.bake()" in troubles_of(world, bake)) == is_reported
 
 
 @worlds

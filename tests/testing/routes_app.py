@@ -111,6 +111,12 @@ async def task(request: Request, is_awaited: bool) -> None:
         await asyncio.gather(request.app.state.task, return_exceptions=True)
 
 
+@app.post("/callback")
+async def callback() -> None:
+    asyncio.get_running_loop().call_soon(divmod, 1, 0)
+    await asyncio.sleep(1)
+
+
 @app.post("/run")
 async def run() -> Any:
     await app.state.zactor.start("slow:1", Add(amount=7))

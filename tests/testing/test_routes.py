@@ -59,6 +59,7 @@ def test_errors_have_their_statuses(stage: Stage) -> None:
         ("/bug", "web raised KeyError"),
         ("/task?is_awaited=false", "web raised LookupError"),
         ("/task?is_awaited=true", ""),
+        ("/callback", "web raised ZeroDivisionError"),
         ("/misbehave/refuse", ""),
         ("/misbehave/late", ""),
     ],

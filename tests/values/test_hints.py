@@ -218,6 +218,7 @@ def test_one_module_reads_the_annotations_of_users():
         "classes/method_messages.py",  # it only writes those of a new class
         "classes/class_line.py",  # it reads only the names of parameters
         "classes/allocation.py",  # it only shows a constructor to `inspect`
+        "sim/shared_variables.py",  # it reads only the names that zactor's own classes declare
         "values/class_options.py",
         "cli/flags.py",
         "plugins/apart.py",

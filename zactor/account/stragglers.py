@@ -32,10 +32,10 @@ def stragglers_in(unready: Mapping[str, str], work: Mapping[str, ActorWork]) -> 
 
 
 def holding_handlers(work: Mapping[str, ActorWork]) -> Iterator[tuple[str, OpenHandlers]]:
-    """Yield each actor that takes no message because a handler waits, with that handler. Clients are left out."""
+    """Yield each actor whose messages have to wait because a handler waits, with that handler. Clients are left out."""
     for actor, each in work.items():
         if actor[:1] != "@":
-            yield from ((actor, handler) for handler in each.handlers if handler.is_holding)
+            yield from ((actor, handler) for handler in each.handlers if handler.is_holding or handler.has_queue)
 
 
 def holding_trouble(actor: str, handler: OpenHandlers, unready: Trouble | None = None) -> Trouble:
@@ -44,7 +44,7 @@ def holding_trouble(actor: str, handler: OpenHandlers, unready: Trouble | None =
     trouble = unready or Trouble(
         sort="straggler",
         kind=f"{node_of(actor)} waits in {functions[0] if functions else 'a handler'}",
-        what=f"{actor} keeps its mailbox shut",
+        what=f"{actor} keeps {'its mailbox shut' if handler.is_holding else 'messages waiting'}",
         allow=(*functions, node_of(actor), actor),
         actor=actor,
     )

@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from zactor.account.troubles import Trouble, detail_of, function_names, node_of, place_of
-from zactor.errors import DiskFailed, Failure, Refused, TooLarge, is_own_file, is_own_module
+from zactor.errors import DiskFailed, Failure, Refused, is_own_file, is_own_module
 from zactor.kernel.cell import Wait
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.system.stacks import StackCall, users_calls
@@ -21,6 +21,9 @@ from zactor.values.secret import Secret
 
 CAUSES_MAX = 100
 """The most causes of an exception that are followed. They may form a ring."""
+
+RAISED_LOCALLY = frozenset({"TooLarge", "NotStorable"})
+"""The failures of zactor that an actor also gets for a value of its own. The second is a class of the platform."""
 
 EXPLAINED_REASONS = frozenset({"full", "expired", "failed", TAKEN_BACK})
 """The reasons of dead letters that faults and overload cause. The exception behind `failed` counts by itself."""
@@ -121,8 +124,8 @@ def is_explained(error: BaseException, causes_left: int = CAUSES_MAX) -> bool:
 
 
 def _is_failed_ask(error: Failure) -> bool:
-    """Return whether a failure is the outcome of an ask. `TooLarge` and a user's class have other sources, too."""
-    if is_own_module(type(error).__module__) and not isinstance(error, TooLarge):
+    """Return whether a failure is the outcome of an ask. Some classes, such as a user's, have other sources, too."""
+    if is_own_module(type(error).__module__) and type(error).__name__ not in RAISED_LOCALLY:
         return True
     return any(frame.f_code is Wait.__await__.__code__ for frame, _ in traceback.walk_tb(error.__traceback__))
 

@@ -50,6 +50,8 @@ class NodeLoop(asyncio.SelectorEventLoop):
         if is_callback and _owner(context["exception"]) == "library" and _log(context["exception"], context["handle"]):
             return
         super().default_exception_handler(context)
+        if error is not None and "future" in context and (speaker := speakers.process_itself()) is not None:
+            speaker.note_exception("a task", error)
         if is_callback and _owner(context["exception"]) == "zactor":
             for handler in self._failure_handlers:
                 handler(context["exception"])

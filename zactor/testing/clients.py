@@ -121,7 +121,7 @@ class StageClients:
         return condition()
 
     def note_failed_tasks(self) -> None:
-        """Put the exceptions of the apps' tasks in the account, unless somebody has awaited such a task."""
+        """Put the exceptions of the apps' callbacks and tasks in the account, unless somebody has got them."""
         for error in self.loop.unretrieved_errors() if self.apps else ():
             self._stage._account.witness.raised(" or ".join(self.apps), "task", error)
 

@@ -66,6 +66,7 @@ class StageLoop(asyncio.SelectorEventLoop):
         self._jobs: set[asyncio.Future[Any]] = set()  # of executors
         self._awaited_by_threads: set[asyncio.Task[Any]] = set()
         self._failed_tasks: list[asyncio.Task[Any]] = []
+        self._callback_errors: list[BaseException] = []
         self._background_threads = 0
         self._patient_until_s = 0.0
         self._earlier_threads = set(threading.enumerate())
@@ -82,10 +83,17 @@ class StageLoop(asyncio.SelectorEventLoop):
         task.add_done_callback(lambda done: self._failed_tasks.append(done) if _is_unretrieved(done) else None)
         return task
 
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """Keep the exception of a callback, and log it as asyncio does."""
+        if "handle" in context and "exception" in context:
+            self._callback_errors.append(context["exception"])
+        super().call_exception_handler(context)
+
     # --- for the stage
     def unretrieved_errors(self) -> list[BaseException]:
-        """Return the exceptions of the tasks whose result nobody has asked for."""
-        return [error for each in self._failed_tasks if _is_unretrieved(each) and (error := each.exception())]
+        """Return the exceptions of the callbacks, and of the tasks whose result nobody has asked for."""
+        of_tasks = [error for each in self._failed_tasks if _is_unretrieved(each) and (error := each.exception())]
+        return [*self._callback_errors, *of_tasks]
 
     def run_until_idle(self) -> None:
         """Run all callbacks that are ready now. No virtual time passes."""

@@ -208,8 +208,13 @@ def _own_status(cell: Cell, actor: Actor | None) -> str:
 def _look(cell: Cell, actor: Actor, hook: str, *values: object) -> Any:
     """Call `status` or `early_warnings`, with context variables of its own."""
     variables = cell.variables if cell.durable is None else cell.durable.shown_variables()
-    result = variables.copy().run(getattr(actor, hook), *values)
-    check_result(result, hook)
+    try:
+        result = variables.copy().run(getattr(actor, hook), *values)
+        check_result(result, hook)
+    except Exception as error:
+        if cell.witness is not None:
+            cell.witness.raised(cell.name, hook, error)
+        raise
     return result
 
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 import msgspec
 
 from zactor.errors import ActorStopped, AskTimeout, Cancelled, Failure, Unhandled
+from zactor.kernel.asking.asks import note_wrong_answer
 from zactor.kernel.cell import Wait
 from zactor.kernel.connections.progress import reading_time_ns
 from zactor.kernel.formats.layouts import Layout
@@ -96,6 +97,11 @@ class StreamInflow:
         message: Any = self.wait.message
         wire = message.name if message.__class__ is Opaque else message.wire
         return f"{wire} {format_id(self.wait.id)} to {self.wait.target and self.wait.target.name}"
+
+    def note_wrong_item(self, problem: Exception) -> None:
+        """Tell the witness of the process, if any, that the reader cannot read an item."""
+        if self.wait.target is not None:
+            note_wrong_answer(self._kernel, self.wait.target.name, self.wait.message.__class__, problem)
 
     def on_part(self, part: StreamPart) -> None:
         """Take a part that has arrived."""
@@ -246,6 +252,7 @@ class StreamItems(Generic[A]):
                 read_items(self._kind, part, self._unread.extend)
         except Exception as problem:  # an item may check itself, with its own code and errors
             self._failure = Unhandled(f"an item of {self._inflow.name}: {problem}")
+            self._inflow.note_wrong_item(problem)
             self._inflow.stop(self._failure)
 
     def _fill(self) -> bool | None:
