@@ -97,6 +97,6 @@ def test_a_story_of_many_faults_and_wide_changes_fits_and_has_the_rare_step(sim,
 def test_a_stuck_run_shows_short_attributes_without_secrets(sim):
     said = sim("slow_disk, node: lamp", works="false")
 
-    shown = said.out.partition("\n    lamp: ")[2].strip().split(", ")
+    shown = said.out.partition("\n    lamp: ")[2].splitlines()[0].split(", ")
     assert "    @client" not in said.out
     assert sorted(shown) == ["count=0", "header=***", "mode='off'", "password=***", "works=False"]
