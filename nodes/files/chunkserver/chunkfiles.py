@@ -296,11 +296,15 @@ class ChunkFiles:
         self._copies += 1
         return f"{name.chunk:016x}.{self._copies}.copy"
 
-    async def adopt(self, file: str, name: SealedName) -> None:
-        """Rename a durable file that has a complete chunk and its footer, and enter the chunk as sealed."""
-        partial = self.partials.get(name.chunk)
+    def drop_partial_of(self, chunk: int) -> None:
+        """Delete the partial file of a chunk, if there is one, since a whole copy takes its place."""
+        partial = self.partials.get(chunk)
         if partial is not None:
             self._drop_partial(partial)
+
+    async def adopt(self, file: str, name: SealedName) -> None:
+        """Rename a durable file that has a complete chunk and its footer, and enter the chunk as sealed."""
+        self.drop_partial_of(name.chunk)
         renamed = self._disk.rename(file, str(name))
         self._holdings.add(name.chunk, ChunkLocation(name.size, name.crc))
         await renamed

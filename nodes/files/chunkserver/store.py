@@ -119,6 +119,7 @@ class ChunkStore:
         """
         self.location(chunk)
         self._forget_damage(chunk)
+        self.files.drop_partial_of(chunk)  # a copy in a segment has not replaced that file, and no leader would drop it
 
     async def _piece(self, chunk: int, location: ChunkLocation, offset: int, size: int) -> Piece:
         if location.segment:

@@ -14,6 +14,7 @@ from nodes.files.messages import (
     SMALL_SIZE_MAX,
     BadFrame,
     ChainBroken,
+    CopyChunk,
     DropChunks,
     JoinChunks,
     MissingChunk,
@@ -77,6 +78,19 @@ def test_a_silent_successor_is_named_after_the_time_for_its_chain_and_its_bytes(
         with pytest.raises(ChainBroken, match=f"^{B}: AskTimeout"):
             stage.virtual.result(ask)
         assert round((stage.virtual.now_ns - start_ns) / 1e9) == expected_s
+
+
+@pytest.mark.parametrize("content", [b"small", LARGE], ids=["small", "large"])
+def test_a_copy_replaces_the_partial_chunk_that_a_broken_chain_has_left(content) -> None:
+    stage = WatchedStage(2)
+    for name in (A, B):
+        stage.ask(name, stage.frames(content, [name])[0])
+    stage.ask(B, stage.sealing(content, [B]))
+
+    size, crc = stage.server(B).sealed(CHUNK)
+    stage.ask(A, CopyChunk(chunk=CHUNK, size=size, crc=crc, sources=stage.chain([B])))
+
+    assert (stage.server(A).sealed(CHUNK), stage.server(A).partials()) == ((size, crc), [])
 
 
 def test_a_frame_without_a_deadline_is_forwarded_too() -> None:
