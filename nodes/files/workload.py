@@ -61,7 +61,10 @@ FOR_GOOD = 3
 """How many files a client puts at its start and never touches again, in trials with operators."""
 
 AT_ONCE = 64
-"""How many changes `_fill_session_window` has in flight together."""
+"""The most changes that `_fill_session_window` begins together."""
+
+BEYOND_WINDOW = 4
+"""The most of those changes that find no place in the session's window. They are sent one after another."""
 
 LOOKS = 20
 """How often an unreadable file is tried again before the file counts as lost."""
@@ -419,14 +422,16 @@ class FilesWorkload(Workload):
         """Put a private file, change its mode more often than a session's window has places, and remove the file.
 
         `Overloaded` counts as a bad answer, since each change is awaited. The changes can take a minute and are not
-        judged, so the user lists `folder` between them. That shows the trial that the user is not stuck.
+        judged, so the user lists `folder` between them. That shows the trial that the user is not stuck. A tiny window
+        gets smaller rounds, since each change that has to wait for a place can take a second on a slow network.
         """
         path = f"/long-{self.number}-{self._own}"
+        at_once = min(AT_ONCE, WINDOW + BEYOND_WINDOW)
         try:
             await self._files.put(self._pieces(SIZES[2]), path)
-            for _ in range(0, WINDOW + AT_ONCE, AT_ONCE):
+            for _ in range(0, WINDOW + at_once, at_once):
                 in_flight = []
-                for mode in range(AT_ONCE):
+                for mode in range(at_once):
                     in_flight.append(self._files.change((SetMode(path, mode),)))
                     await self.sleep(0)  # else the client would send all changes in a single request
                 for change in in_flight:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
 from random import Random
@@ -9,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from nodes.files import workload
 from nodes.files.clients import slips
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.sharing_user import SharingUser
@@ -16,8 +18,9 @@ from nodes.files.clients.splicing_user import SplicingUser
 from tests.nodes.files.conftest import System
 from tests.nodes.files.differential import MemoryFiles
 from tests.nodes.files.test_judged_ids import PUT, verdict_on
-from zactor.judges.workload import BAD_ANSWER, FINISHED, Workload
+from zactor.judges.workload import ANSWERED, BAD_ANSWER, FINISHED, Workload
 from zactor.message import Refs
+from zactor.replication import client as session_client
 
 LIES: dict[str, Callable[[bytes], bytes]] = {
     "none": lambda content: content,
@@ -88,6 +91,40 @@ def test_a_user_reports_each_content_that_is_not_what_it_has_written(lie: str, o
     in_stories = ["/.snapshots/story-0-4/a", "/story-0-4/b", "/spliced-0-1-copy", "/spliced-0-1", "/spliced-0-1-link"]
     assert reported == [f"/log-1 {words}" for words in of_the_log] + (in_stories if of_the_log else [])
     assert [len(system.events(name)) for name in ("snapshot_brought_back", "splices_read", FINISHED)] == [1, 1, 1]
+
+
+class WindowFiller(workload.FilesWorkload):
+    """Fills the window of its session once."""
+
+    async def run(self) -> None:
+        self._files = FilesClient(self, self.metadata)
+        await self._fill_session_window("/")
+
+
+@pytest.mark.parametrize("window", [4, 16])
+def test_a_user_shows_progress_after_a_few_changes_that_wait_for_a_tiny_window(
+    window: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    system = System(servers=2)
+    waits: Counter[int] = Counter()  # by the number of listings before them
+    wait_for_place = session_client._Change._session
+
+    def count_wait(change: Any) -> Any:
+        if change._client.number:  # else the change waits for the session to open
+            waits[len(system.events(ANSWERED))] += 1
+        return wait_for_place(change)
+
+    monkeypatch.setattr(session_client._Change, "_session", count_wait)
+    monkeypatch.setattr(session_client, "WINDOW", window)
+    monkeypatch.setattr(workload, "WINDOW", window)
+    system.virtual.add("trial")
+    system.virtual.processes["trial"].kernel.life.add("trial", WindowFiller, {}, {"metadata": system.metadata})
+    system.virtual.start()
+    system.run(7.0)
+
+    assert [len(system.events(name)) for name in (BAD_ANSWER, "long_life_left", FINISHED)] == [0, 0, 1]
+    assert waits, "the window must overflow"
+    assert max(waits.values()) <= 4
 
 
 def test_each_slip_is_refused_and_only_a_content_that_no_file_has_is_missing() -> None:
