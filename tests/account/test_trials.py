@@ -111,6 +111,11 @@ class Writer(Workload):
             await self.sleep(0.2)
 
 
+class Checker(User):
+    def check(self, answer):
+        self.bad_answer(f"{answer} is wrong")
+
+
 def misspelt(actors):
     return "found" if actors.get("prser") or "parser/child" in actors or ("parser" in actors) is None else None
 
@@ -354,3 +359,4 @@ def test_variables_outside_of_actors_get_one_notice_that_fails_nothing(sim):
 
 def test_a_trial_without_any_judge_gets_a_notice(sim):
     assert "the trial has no `judges`" in sim()[2]
+    assert "the trial has no `judges`" not in sim(workload="Checker")[2]

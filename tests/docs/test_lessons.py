@@ -93,7 +93,8 @@ def stale_read(outcome: Outcome) -> tuple[Row, Row]:
 
 
 def figures_of(outcome: Outcome) -> Figures:
-    assert (outcome.code, outcome.err) == (0, "")
+    [notice] = outcome.err.splitlines()  # this lesson only measures
+    assert (outcome.code, "the trial has no `judges`" in notice) == (0, True)
     seeds = re.findall(r"^requests: fast/0 (\d+) .* fast/1 (\d+) .* slow (\d+) ", outcome.out, re.MULTILINE)
     assert len(seeds) == 2
     requests = sum(int(count) for counts in seeds for count in counts)

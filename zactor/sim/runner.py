@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from functools import cache, partial
 from itertools import chain
 from pathlib import Path
+from types import FunctionType
 from typing import Literal, Protocol
 
 import msgspec
@@ -974,9 +975,12 @@ def trial_warnings(topology: Topology) -> list[str]:
     return [*bypass_warnings(topology), *aimless_warnings(topology, trial_of(topology))]
 
 
-def judgeless_notices(trial: Trial) -> list[str]:
-    """Return the notice for a trial that names no check. Its workload may have checks of its own."""
-    if trial.judges or trial.settles:
+def judgeless_notices(topology: Topology) -> list[str]:
+    """Return the notice for a trial that names no check, unless a method of its workload names `bad_answer`."""
+    trial = trial_of(topology)
+    methods = (each for kind in workload_kind(topology).__mro__ for each in vars(kind).values())
+    names = {name for each in methods if isinstance(each, FunctionType) for name in each.__code__.co_names}
+    if trial.judges or trial.settles or "bad_answer" in names:
         return []
     return ["the trial has no `judges`, so a wrong answer passes unless the workload calls `bad_answer` or raises"]
 

@@ -61,7 +61,7 @@ def chaos(
     topology = recorded(with_notices_said(given_file(file).load_to_run()), record)  # its workload runs here
     with quietly():
         runner.check(topology)
-    for warning in (*runner.trial_warnings(topology), *runner.judgeless_notices(runner.trial_of(topology))):
+    for warning in (*runner.trial_warnings(topology), *runner.judgeless_notices(topology)):
         say(warning)
     if runner.trial_of(topology).down:
         say("sim.down: only `zactor sim` keeps this limit; write a `nemesis` if more crashes would fail the trial")

@@ -225,7 +225,7 @@ def _prepare(topology: Topology) -> None:
         )
     with quietly():
         runner.check(topology)
-    for warning in (*runner.trial_warnings(topology), *runner.judgeless_notices(runner.trial_of(topology))):
+    for warning in (*runner.trial_warnings(topology), *runner.judgeless_notices(topology)):
         say(warning)
 
 
