@@ -14,6 +14,7 @@ from zactor.account.run_account import RunAccount
 from zactor.account.troubles import KINDS_MAX
 from zactor.account.witness import KernelWitness, is_explained
 from zactor.errors import DiskFailed
+from zactor.judges import about
 from zactor.values.secret import Secret
 
 
@@ -236,3 +237,17 @@ def test_the_file_of_a_process_has_a_bound_survives_a_cut_and_shows_an_orderly_e
     assert len(list(records_in(path))) == RECORDS_MAX + 1
     path.write_bytes(path.read_bytes()[:-20])
     assert len(list(records_in(path))) == RECORDS_MAX
+
+
+def test_a_message_that_a_client_cannot_read_is_not_explained():
+    account = RunAccount()
+
+    KernelWitness(account.note, lambda: 0.0).undelivered("undecodable", "Note", "shop", "@client-1", 1)
+
+    assert [each.actor for each in account] == ["@client-1"]
+
+
+@pytest.mark.parametrize("kinds", [(), (int,), (None,)])
+def test_an_invariant_is_only_about_actors(kinds):
+    with pytest.raises(TypeError, match="takes classes of actors"):
+        about(*kinds)
