@@ -343,6 +343,28 @@ async def _start_slowly(actor):
     await actor.sleep(0.1)
 
 
+def test_each_on_start_of_several_bases_runs(simulated):
+    started = []
+
+    class Base(AsyncioActor):
+        def on_start(self):
+            super().on_start()
+            started.append("base")
+
+    class Plain(Base):
+        pass
+
+    class Seeded(Base):
+        def on_start(self):
+            super().on_start()
+            started.append("seeded")
+
+    simulated.add("a", type("Both", (Plain, Seeded), {}))
+    simulated.run(1)
+
+    assert started == ["base", "seeded"]
+
+
 def test_a_program_may_override_on_start_and_have_its_own_address(simulated):
     class Own(AsyncioActor):
         async def on_start(self):

@@ -74,7 +74,8 @@ class AsyncioActor(Actor):
             raise TypeError(f"{cls.__name__}.main starts the program of an AsyncioActor; write `async def main(self)`")
         if any(cls._handlers[each].function is not AsyncioActor._take_notice for each in (Down, Up)):
             raise TypeError(f"{cls.__name__} cannot handle Down or Up, by which an AsyncioActor resets its connections")
-        if cls.on_start is not AsyncioActor.on_start:
+        owner = next(each for each in cls.__mro__ if "on_start" in vars(each))
+        if owner is cls or not issubclass(owner, AsyncioActor):  # a copy of a parent's method would hide a sibling's
             cls.on_start = _checking_loop(cls.on_start)  # type: ignore[method-assign, assignment]
 
     async def main(self) -> None:
