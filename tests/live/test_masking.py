@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import ChainMap, UserDict
 from urllib.parse import quote, quote_plus
 
 import msgspec
@@ -63,6 +64,13 @@ def test_secrets_of_settings_stay_and_of_revealed_ones_only_the_oldest_is_forgot
 
     words = masking.masked_text(" ".join(["four", "nested", "plain", *revealed])).split()
     assert [word for word in words if word != BLANK] == ["plain", revealed[0]]
+
+
+@pytest.mark.parametrize("kind", [UserDict, ChainMap])
+def test_a_secret_is_found_in_the_other_mappings_of_python(kind: type) -> None:
+    masking.hide_settings({"logins": kind({"ada": Secret("hunter2")})})
+
+    assert masking.masked_text("a hunter2") == f"a {BLANK}"
 
 
 def test_a_marked_secret_is_masked_although_none_is_known() -> None:

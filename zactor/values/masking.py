@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+from collections import ChainMap, UserDict
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 from typing import Any
@@ -107,6 +108,8 @@ def _secrets_in(settings: Mapping[str, Any]) -> Iterator[str]:
             yield from _text_of(value)
         elif issubclass(kind, dict | MappingProxyType):
             waiting += value.values()
+        elif issubclass(kind, UserDict | ChainMap):
+            waiting += vars(value).values()  # their own methods may be lazy
         elif issubclass(kind, list | tuple | set | frozenset):
             waiting += value
         elif is_model(kind):
