@@ -13,7 +13,7 @@ from zactor.cli.selection import TimeSpan
 from zactor.stateful.limits import cli as limits_cli
 from zactor.stateful.workflows import cli, cli_many
 from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, OtherWork
-from zactor.stateful.workflows.cli_runs import show_run
+from zactor.stateful.workflows.cli_runs import show_run, statuses_of_runs
 from zactor.stateful.workflows.messages import RunStatus
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 
@@ -184,6 +184,14 @@ def test_a_retry_lets_a_step_make_its_next_attempt_now(jobs, capsys, is_named):
     assert "jobs:waits" not in capsys.readouterr().out
 
 
+def test_a_list_has_the_runs_that_sql_finds(jobs):
+    of_acme = wanted(sql="message ->> 'tenant' = 'acme'")
+
+    found, count = asyncio.run(statuses_of_runs(jobs, "jobs", of_acme, 10, 5, []))
+
+    assert ([address for address, _ in found], count) == (["jobs:waits"], 1)
+
+
 def test_a_retry_says_that_a_node_of_0_4_keeps_its_pauses(jobs, capsys):
     async def unchanged(*_given):
         return RunStatus("running", attempt=2, next_attempt_ns=1 << 62)
@@ -192,8 +200,23 @@ def test_a_retry_says_that_a_node_of_0_4_keeps_its_pauses(jobs, capsys):
 
     assert not asyncio.run(cli._retry(jobs, "jobs:fails", None, 5, as_json=False))
     assert "jobs runs an older zactor" in capsys.readouterr().err
-    with pytest.raises(Refused, match="jobs runs an older zactor"):
-        act(jobs, RETRY, wanted(status="running"))
+    assert act(jobs, RETRY, wanted(status="running")) == FAILED
+    assert "jobs runs an older zactor" in capsys.readouterr().err
+
+
+def test_a_run_that_keeps_its_pause_does_not_stop_the_retry_of_later_runs(jobs, capsys, monkeypatch):
+    async def still_paused(*_given):
+        return RunStatus("running", attempt=2, next_attempt_ns=1 << 62)
+
+    monkeypatch.setattr(cli_many, "BATCH_RUNS", 1)
+    jobs.ask = still_paused
+
+    assert act(jobs, RETRY, wanted()) == FAILED
+
+    said = capsys.readouterr()
+    assert "jobs:fails: the step still waits" in said.err
+    assert said.out.startswith("jobs:parked")  # it goes on, and another of its steps has a long pause
+    assert said.err.endswith("1 failed; 1 running\n")
 
 
 @pytest.mark.parametrize("retries", [0, 99], ids=["parked", "failing"])

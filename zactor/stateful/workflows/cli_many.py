@@ -176,8 +176,10 @@ class ManyRuns:
         self._clear_progress()
         error: BaseException | None = None
         for run, answer in zip(batch, answers, strict=True):
-            if isinstance(answer, RunStatus) and self._action is RETRY and has_kept_pause(answer):
-                error = kept_pause(run.address)
+            ends_pause = self._action is RETRY and run.status == RUNNING  # the retry of a parked run only resumes it
+            if isinstance(answer, RunStatus) and ends_pause and has_kept_pause(answer):
+                self._outcomes[_FAILED] += 1
+                say(f"{one_line(run.address)}: {kept_pause(run.address)}")
             elif isinstance(answer, RunStatus):
                 self._outcomes[answer.status] += 1
                 show_run(run.address, answer, as_json=self._as_json)

@@ -89,7 +89,9 @@ async def statuses_of_runs(
     client: TopologyClient, node: str, wanted: RunSelection, limit: int, timeout_s: float, damage: list[str]
 ) -> tuple[list[tuple[str, RunStatus]], int]:
     """Return address and status of the first `limit` runs that fit, in the order of keys; and how many fit in all."""
-    by_sql = set(await find_runs(client, node, wanted, timeout_s)) if wanted.sql else None
+    by_sql: set[tuple[str, int]] | None = None
+    if wanted.sql:
+        by_sql = {(run.address, run.started_us) for run in await find_runs(client, node, wanted, timeout_s)}
     found: list[tuple[str, RunStatus]] = []
     count = 0
     cut_count = 0

@@ -29,6 +29,7 @@ class FoundRun(NamedTuple):
 
     address: str
     started_us: int
+    status: str
 
 
 class RunSelection(NamedTuple):
@@ -113,7 +114,7 @@ async def find_runs(
         started_us = (started - _EPOCH) // timedelta(microseconds=1)
         run = RunStatus(status, "", "", 1000 * started_us, 0, error or "", last_error=last_error or "")
         if wanted.fits(key, run):
-            found.append(FoundRun(f"{node}:{key}", started_us))
+            found.append(FoundRun(f"{node}:{key}", started_us, status))
         elif wanted.may_fit(key, run):
             cut_count += 1
     say_cut_errors(node, cut_count)
