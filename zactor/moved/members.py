@@ -26,7 +26,7 @@ MEMBER_OF_A_GROUP = {
     "go_on": "_member_parts.core_driver.go_on",
     "hears_leader": "_member_parts.core_timer.hears_leader",
     "inquire": "_work_of_member_parts",
-    "leave": "_member_parts.lineage_guard.leave",
+    "leave": "_member_parts.founding.leave",
     "may_help": "_member_parts.founding.may_help",
     "meet_other_lineage": "_member_parts.lineage_guard.meet_other",
     "no_space": "_member_parts.disk_space.refusal",

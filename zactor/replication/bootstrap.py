@@ -369,12 +369,16 @@ class Founding(Generic[A, R]):
         finally:
             self._inquiry = "none"
 
+    async def leave(self) -> None:
+        """Stay out of elections, stop working with any peer, and wait until nothing uses the disk."""
+        self.doubt = self.doubt or ElectionDoubt()
+        await self._guard.leave()
+
     async def _set_aside(self, peer: PeerIdentity, because: str) -> None:
         """Set the log aside, and seek as a newcomer in the group of `peer`."""
         actor = self._actor
         self._inquiry = "setting aside"
-        self.doubt = self.doubt or ElectionDoubt()
-        await self._guard.leave()  # no message reaches the core until `_take_part` enters a lineage
+        await self.leave()  # no message reaches the core until `_take_part` enters a lineage
 
         def forget_log(aside: str) -> None:
             actor.log.warning("log_given_up", kept_in=aside, commands=actor.applied, because=because)
@@ -401,7 +405,7 @@ class Founding(Generic[A, R]):
         self.doubt = _RECOVERING
         try:
             lineage = next_lineage(self.known.lineage, actor.wall_ns(), actor.applied)
-            await self._guard.leave()
+            await self.leave()
             owed_floor = self.known.owed_floor or floor_of(lineage)
             await self._identity_file.remember(
                 lineage=lineage, followed=(actor.ref.name,), followed_since={}, owed_floor=owed_floor
