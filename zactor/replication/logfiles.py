@@ -26,10 +26,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
-import msgspec
-
 from zactor.errors import Corrupt, DiskFull
-from zactor.message import encode
+from zactor.message import UNDECODABLE, encode
 from zactor.storage.disk import Disk
 from zactor.storage.journal import RECORD_SIZE_MAX, Journal
 from zactor.storage.length import NO_FACTS, EndDoubt, Facts, JournalLength, LengthFile, describe_loss
@@ -254,7 +252,7 @@ class LogFiles(Generic[H]):
     def _decoded(self, decode: Callable[[bytes], T], payload: bytes, file: str) -> T:
         try:
             return decode(payload)
-        except msgspec.MsgspecError as error:
+        except UNDECODABLE as error:
             raise UnusableLog(f"{file} was not written by a {self.writer} peer ({error})") from None
 
     def _check_head(self, snapshot: Snapshot, file: str) -> H:

@@ -19,6 +19,8 @@ from zactor.message import decoder, encode
 from zactor.storage.disk import Disk
 from zactor.storage.journal import record, scan
 
+from .parts import decoded
+
 READ_SIZE = 1 << 20
 JOURNAL = "journal."
 SNAPSHOT = "snapshot."
@@ -131,7 +133,7 @@ async def read_snapshot(disk: Disk, file: str, *, is_careful: bool = False) -> S
     if rest or len(payloads) < 2 or not payloads[0].startswith(_HEAD) or not payloads[-1].startswith(_END):
         raise Corrupt(f"{file} is incomplete: only its first {size} bytes can be read")
     head = payloads.popleft().removeprefix(_HEAD)
-    end = _decode_end(payloads.pop().removeprefix(_END))
+    end = decoded(_decode_end, payloads.pop().removeprefix(_END), f"the end of {file} is damaged")
     if end != SnapshotTrailer(len(payloads), sum(len(payload) - len(_PART) for payload in payloads)):
         raise Corrupt(f"{file} is damaged: the number or the size of its parts is wrong")
     return Snapshot(head, payloads, size)

@@ -9,6 +9,9 @@ failure, the length may be as old as the system's last writeback. A missing or d
 
 A doubt about the end must outlive a torn write of the file, since a repair makes the journal look whole. So while there
 is a doubt, the file `length.doubt` has a copy, which replaces a damaged file.
+
+A start on a full disk goes on even if it cannot create these two files. Without `length`, a member of a group notices
+no lost end until its next journal. Without the copy, a torn write of `length` ends a doubt.
 """
 
 from __future__ import annotations
