@@ -1,12 +1,13 @@
 """The largest value that 0.7.0 took passes each place with a limit, although this version adds notes to the value."""
 
+import re
 import subprocess
 
-import numpy as np
 import pytest
 
 from tests.compatibility.limit_places import LINES, PLACES, Order, Status, order, through
 from tests.support.older import ROOT, python_with
+from zactor.testing.stage import in_virtual_time
 
 pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
@@ -40,9 +41,9 @@ LARGEST = {
     "result": (905_497, "has 921,601 bytes, and at most 921,600"),
     "parked": (822_701, "8 MiB of results wait"),
 }
-# A node sends the gateway a longer description of the message's class than 0.7.0 did. Since NumPy 2.5, `NDArray` is an
-# alias with a name, whose description is shorter.
-ARRAYS_LOSS = 184 if np.lib.NumpyVersion(np.__version__) < "2.5.0" else 176
+# A node sends the gateway a longer description of the message's class than 0.7.0 did. It names `NDArray`, whose text
+# depends on the version of NumPy, and is longest in 2.4.
+ARRAYS_LOSS_MAX = 184
 ASK_GAIN = 142  # the description of an ask's message does not count any more
 
 WITHOUT_ROOM = {"message", "reply", "stream", "topic", "arrays", "map", "timer", "told", "kept answer", "ask"}
@@ -55,7 +56,7 @@ places = pytest.mark.parametrize("place", PLACES)
 def test_the_largest_value_of_0_7_passes(virtual, place, recwarn, monkeypatch):
     monkeypatch.setattr("zactor.errors._warned", {})
     pad, _ = LARGEST[place]
-    pad -= ARRAYS_LOSS if place == "arrays" else 0
+    pad -= ARRAYS_LOSS_MAX if place == "arrays" else 0
 
     arrived = through(virtual, place, pad)
 
@@ -69,7 +70,12 @@ def test_the_largest_value_of_0_7_passes(virtual, place, recwarn, monkeypatch):
 @places
 def test_a_larger_value_is_refused_with_the_size_that_the_user_sent(virtual, place):
     pad, words = LARGEST[place]
-    pad += {"ask": ASK_GAIN, "arrays": -ARRAYS_LOSS}.get(place, 0)
+    if place == "ask":
+        pad += ASK_GAIN
+    elif place == "arrays":
+        with in_virtual_time() as other:
+            size = int(re.search(r"has (\d+) bytes", through(other, place, pad))[1])
+        pad -= size - (8 << 20)
 
     assert words in through(virtual, place, pad + 1)
 
