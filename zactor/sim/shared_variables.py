@@ -121,5 +121,6 @@ def _own_parts(kind: type) -> Iterator[tuple[str, object]]:
         if is_own_module(str(names.get("__module__"))):
             of_zactor |= {*names.get("__annotations__", ()), *(name for name in names if name[0] == "_")}
     for name, value in list(_class_names(kind).items()):
-        if name not in of_zactor and not name[:1] == "_" == name[-1:]:
+        is_special = name.startswith("_") and name.endswith("_")
+        if name not in of_zactor and not is_special:
             yield name, value
