@@ -37,11 +37,12 @@ def test_each_key_comes_once_while_leaders_fail(simulated, monkeypatch):
     monkeypatch.setattr(scanning, "PAGE_ROWS", 16)
     monkeypatch.setattr(pages, "PIECE_SIZE", 500)
     simulated.add("t", Record, copies=3, shards=2)
-    lines = {str(key): rng.choice([0, 1, 40]) for key in range(16)}
+    lines = {str(key): rng.choice([0, 1, 40]) for key in range(16)} | {"0": 40}  # more than a page
     for key, count in lines.items():
         simulated.ask(f"t:{key}", Put(values=model.put(key), lines=dict.fromkeys(range(count), 1)), PATIENCE_S)
     ask = RunningState._ask
     planned = []
+    leaders = {}
 
     def ask_under_a_fault(self, address, title, message):
         if planned and (getattr(message, "start", b"") or getattr(message, "offset", 0)) and rng.random() < 0.6:
@@ -49,20 +50,17 @@ def test_each_key_comes_once_while_leaders_fail(simulated, monkeypatch):
         return ask(self, address, title, message)
 
     monkeypatch.setattr(RunningState, "_ask", ask_under_a_fault)
-    faults = [simulated.kill, simulated.power, lambda node: simulated.pause(node, 4)]
-    struck = 0
-    for fault in faults:
+
+    def is_struck(fault, sql, parameters, rows):
+        leaders.update({f"t#{slot_of(key) // 32 * 32}": simulated.leader(f"t:{key}") for key in lines})
+        planned[:] = [fault]
+        assert simulated.query(sql, parameters) == rows, (sql, parameters)
+        simulated.run(5)
+        return not planned
+
+    counts = "select key, count(row_key) from t_lines right join t using (key) group by 1"
+    for fault in (simulated.kill, simulated.power, lambda node: simulated.pause(node, 4)):
         key = rng.choice(list(lines))
         simulated.ask(f"t:{key}", Put(values=model.put(key)), PATIENCE_S)
-        counts = (
-            "select key, count(row_key) from t_lines right join t using (key) group by 1",
-            (),
-            sorted(lines.items()),
-        )
-        for sql, parameters, rows in (counts, model.question()):
-            leaders = {f"t#{slot_of(key) // 32 * 32}": simulated.leader(f"t:{key}") for key in lines}
-            planned[:] = [fault]
-            assert simulated.query(sql, parameters) == rows, (sql, parameters)
-            struck += not planned
-            simulated.run(5)
-    assert struck >= len(faults)
+        assert any(is_struck(fault, counts, (), sorted(lines.items())) for _ in range(30))
+        is_struck(fault, *model.question())
