@@ -30,17 +30,21 @@ sim:
   settles: [files.is_whole]
   unexplained: fail
   allow:
-    - late_faults  # only a seed with slow disks goes on until the last faults
+    - late_faults  # only a seed that has tested too little goes on until the last faults
 nemesis:
   - {at: 2s, do: slow, host: a, for: 20s, by: 10ms}  # so that there is always a copy in progress
   - {at: 3s, do: partition, host: b, for: 6s}
   - {at: 13s, do: power, host: c, writing: true}
   - {at: 15s, do: kill, host: b}
   - {at: 17s, do: partition, host: c, for: 6s}
-  # A seed with slow disks goes on until it has enough operations.
+  # A seed with slow disks goes on until it has enough operations. With fast disks the clients mostly rest, so the faults
+  # above may all miss their operations. Each `slow` below comes while clients wait for a host that was just cut off.
   - {at: 29s, do: partition, host: b, for: 6s}
+  - {at: 29.8s, do: slow, host: a, for: 5s, by: 10ms}
   - {at: 43s, do: partition, host: c, for: 6s}
+  - {at: 43.8s, do: slow, host: a, for: 5s, by: 10ms}
   - {at: 57s, do: partition, host: b, for: 6s}
+  - {at: 57.8s, do: slow, host: a, for: 5s, by: 10ms}
   - {at: 71s, do: partition, host: c, for: 6s}
   - {at: 85s, do: partition, host: b, for: 6s}
   - {at: 99s, do: partition, host: c, for: 6s}
