@@ -47,7 +47,10 @@ class PaxosSnapshots:
     async def switch(self, head: PaxosHead) -> None:
         """Go on in the next journal, with the slots after the snapshot `head`. Raises `DiskFull`."""
         slots = self._slots
-        await self._storage.switch(head, PaxosSave(0, slots.promised, slots.chosen, slots.after(head.index)))
+        # After a crash, this journal may follow an older snapshot. It must not claim the covered slots since then,
+        # which an acceptor that is no replica may have skipped.
+        chosen = slots.chosen if self._actor.core.is_replica else 0
+        await self._storage.switch(head, PaxosSave(0, slots.promised, chosen, slots.after(head.index)))
 
     def compact(self, index: int) -> None:
         """Discard the slots up to `index`, but keep `keep_bytes` of them, to spare a slow peer the snapshot.

@@ -128,8 +128,8 @@ MUTANTS = (
     Mutant(
         "a journal that begins again forgets the promise",
         SNAPSHOTS,
-        "Save(0, slots.promised, slots.chosen, slots.after(head.index))",
-        "Save(0, slots.promised.__class__(0, ''), slots.chosen, slots.after(head.index))",
+        "Save(0, slots.promised, chosen, slots.after(head.index))",
+        "Save(0, slots.promised.__class__(0, ''), chosen, slots.after(head.index))",
         may_survive=True,
     ),
     Mutant(

@@ -83,6 +83,28 @@ def test_a_mere_acceptor_applies_nothing_and_its_snapshot_replaces_only_covered_
     assert simulated.actor(MEMBER).regrouping.voters == {MEMBER}
 
 
+@pytest.mark.costly
+def test_a_mere_acceptor_that_has_skipped_covered_slots_starts_again_after_a_crash_in_its_snapshot(
+    simulated: Simulated,
+) -> None:
+    simulated.add("proposer", ScriptedPeer, member=MEMBER)
+    simulated.add(MEMBER, AcceptorAlone, acceptors=[], peers=["proposer"], **PATIENT)
+    simulated.until(lambda: bool(simulated.logged("log_recovered")))
+    third = AcceptSlots(ballot=LOW, first_slot=3, values=(b"no batch",), chosen=3)
+    tell(simulated, Heartbeat(ballot=LOW, chosen=2, round=1, covered=2), third)
+    simulated.until(lambda: simulated.actor(MEMBER).core.slots.chosen == 3)
+    disk = simulated.sim.machines[MEMBER]
+    simulated.tell(MEMBER, TakeSnapshotNow())
+    simulated.until(lambda: (MEMBER, "snapshot.tmp") in disk.files)
+
+    simulated.kill(MEMBER)
+    simulated.run(1.0)
+
+    assert simulated.logged("snapshot_taken") == []
+    status = simulated.ask(MEMBER, Status())
+    assert (status.ballot, status.last_slot) == (LOW, 3)
+
+
 @pytest.mark.parametrize("is_deposed", [False, True])
 def test_a_snapshot_that_is_refused_is_sent_again_but_only_by_a_leader(virtual: Stage, is_deposed: bool) -> None:
     leader, peer, _ = leading(virtual, keep_bytes=-1)
