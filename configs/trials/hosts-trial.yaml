@@ -34,8 +34,9 @@ nemesis:
   - {at: 3s, do: power, host: b, writing: true}
   - {at: 6s, do: rot, host: b, times: 1000}
   - {at: 8s, do: pause, host: b, for: 500ms}
-  - {at: 10s, do: kill, host: b}
   - {at: 12s, do: step, host: c, by: -2s}
+  # A server does not start with both its `volume` files damaged. A round of scrubbing has rewritten them by now.
+  - {at: 13s, do: kill, host: b}
   - {at: 14s, do: rot, host: b, times: 1000}
   - {at: 17s, do: partition, zone: rack-2, for: 3s}  # meanwhile both copies are put on b, and are spread later
   # A seed with slow disks goes on until it has enough operations.
