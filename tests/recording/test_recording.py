@@ -114,6 +114,8 @@ def test_a_missing_segment_is_said(tmp_path: Path) -> None:
     [
         (b"", "ended before anything was recorded"),
         (b"\x7fELF" + bytes(5000), "is not a recording"),
+        (b"zactrec", "is not a recording"),
+        (recording.MAGIC + b"\x95" * 5000, "its header is wrong"),
         (None, "cannot be read"),
     ],
 )
@@ -123,6 +125,16 @@ def test_a_foreign_file_is_refused(tmp_path: Path, content: bytes | None, said: 
 
     with pytest.raises(UserError, match=said):
         read(tmp_path / "p.rec")
+
+
+@pytest.mark.parametrize("zeros", [0, SEGMENT])
+def test_a_file_that_ends_before_its_first_record_has_nothing_recorded(tmp_path: Path, zeros: int) -> None:
+    path = tmp_path / "p.rec"
+    written(path, 1).close()
+    path.write_bytes(path.read_bytes()[: recording.FIRST_RECORD] + bytes(zeros))
+
+    with pytest.raises(recording.NothingRecorded):
+        read(path)
 
 
 def test_a_newer_format_is_refused(tmp_path: Path) -> None:

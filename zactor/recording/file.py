@@ -477,11 +477,12 @@ def _opened(path: Path, size: int = -1) -> tuple[bytes, list[SegmentStart]]:
             content: Any = mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) if is_large else file.read(size)
     except OSError as error:
         raise UserError(f"{path}: cannot be read: {error.strerror}") from error
-    if _SOMETHING.search(content) is None:
+    if _SOMETHING.search(content, 0 if start_at(content, 0) is None else FIRST_RECORD) is None:
         raise NothingRecorded(f"{path}: its process ended before anything was recorded")
     starts = segments_in(content)
-    if not starts and content[: len(MAGIC) - 1] == MAGIC[:-1]:
-        raise _other_format(path, content[len(MAGIC) - 1])
+    magic = content[: len(MAGIC)]
+    if not starts and magic != MAGIC and magic[:-1] == MAGIC[:-1]:
+        raise _other_format(path, magic[-1])
     if not starts:
         raise UserError(f"{path} is not a recording: its header is wrong; name another run with -r RUN")
     return content, starts
