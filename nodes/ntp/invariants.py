@@ -44,12 +44,16 @@ class NtpTruthInside:
 
 @about(NtpClient, "ptp.clock")
 class StepsAreLogged:
-    """Checks that no clock of NTP or PTP jumps without a log event, or by more than its node's `step_max`."""
+    """Checks that no clock of NTP or PTP jumps without a log event, or by more than its node's `step_max`.
+
+    The limits hold for each estimate. One turn may bring several, from the answers of several servers.
+    """
 
     is_local = True
 
     def __init__(self) -> None:
-        self._last: dict[str, tuple[Actor, Steering | None]] = {}  # each node's actor and estimate at the last check
+        # Each node's actor, estimate and count of estimates at the last check.
+        self._last: dict[str, tuple[Actor, Steering | None, int]] = {}
         self._logged: set[str] = set()  # the nodes that have logged a step since their last check
 
     def hear(self, log: tuple[int, str, str, str, dict[str, Any]]) -> None:
@@ -63,18 +67,20 @@ class StepsAreLogged:
         for name, actor in actors.items():
             if not getattr(actor, "steers", False):
                 continue
-            new = clock_of(actor).steering
+            clock = clock_of(actor)
+            new = clock.steering
             has_logged = name in self._logged
-            last_actor, old = self._last.get(name, (None, None))
-            self._last[name] = (actor, new)
+            last_actor, old, old_changes = self._last.get(name, (None, None, 0))
+            self._last[name] = (actor, new, clock.changes)
             self._logged.discard(name)
             if last_actor is not actor or old is None or new is None:  # a restart or a first estimate is no jump
                 continue
             by_ns = new.time_ns - old.guess(new.raw_ns)
-            if abs(by_ns) > STEP_NS and not has_logged:
+            mean_ns = abs(by_ns) / max(1, clock.changes - old_changes)  # one of the changes is at least so large
+            if mean_ns > STEP_NS and not has_logged:
                 return f"the clock of {name} has jumped by {by_ns / 1e6:.0f} ms, and it has not logged that"
             may_lead = not getattr(actor, "slave_only", True)  # a grandmaster follows its machine, without a limit
-            if not may_lead and abs(by_ns) > getattr(actor, "step_max", abs(by_ns)):
+            if not may_lead and mean_ns > getattr(actor, "step_max", mean_ns):
                 return f"the clock of {name} has jumped by {by_ns / 1e6:.0f} ms, beyond its step_max"
         return None
 

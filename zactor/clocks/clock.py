@@ -112,6 +112,7 @@ class Clock:
         "_lowest_offset_ns",
         "_suspended_ns",
         "_wall_ahead_ns",
+        "changes",
         "clocks",
         "raw_ns",
         "steering",
@@ -121,6 +122,7 @@ class Clock:
         self.raw_ns = raw_ns
         self.clocks = clocks
         self.steering: Steering | None = None
+        self.changes = 0  # the calls of `steer`, for invariants, which do not see each estimate
         # Parts of `Steering.interval`, computed in advance so that `now` calls nothing but `raw_ns`.
         self._drift_from_ns = 0
         self._fresh_until_ns = 0
@@ -142,6 +144,7 @@ class Clock:
         """
         old = self.steering
         self.steering = steering
+        self.changes += 1
         if steering is not None:
             self._drift_from_ns = steering.raw_ns - STEADY  # one nanosecond more of drift, to round up
             self._fresh_until_ns = steering.raw_ns + steering.fresh_ns
