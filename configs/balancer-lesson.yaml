@@ -12,11 +12,9 @@ nodes:
   fast: {kind: ./balancer_lesson.py:Worker, replicas: 2, settings: {takes: 50ms}}
   slow: {kind: ./balancer_lesson.py:Worker, settings: {takes: 200ms}}
 sim:
-  strict: true
   workload: ./balancer_lesson.py:User
   clients: 12
   links: {pool: work}
-  unexplained: fail
 nemesis:  # a seed counts only with three classes of faults, and these three are too mild to disturb the measurement
   - {at: 5s, do: slow, between: [work, "*"], by: 1ms, for: 1s}
   - {at: 10s, do: double, between: [work, "*"], rate: 50%, for: 1s}

@@ -14,13 +14,11 @@ nodes:
     links: {peers: kv}
     settings: {machine: kv.store, heartbeat: 200ms, election_timeout: 1s}
 sim:
-  strict: true
   workload: ./consistency_lesson.py:User
   clients: 2
   links: {store: kv}
   settings: {level: "${level}", bound: 500ms}
   judges: ["${judge}"]
-  unexplained: fail
 nemesis:  # the clients can always reach kv/2, but the other replicas cannot
   - {at: 1s, do: slow, between: [kv/2, [kv/0, kv/1]], by: 100ms, for: 5s}
   - {at: 8s, do: partition, between: [kv/2, [kv/0, kv/1]], for: 4s}

@@ -9,12 +9,10 @@ vars:
 nodes:
   store: {kind: ./isolation_lesson.py:Store}
 sim:
-  strict: true
   workload: ./isolation_lesson.py:User
   clients: 4
   settings: {steps_max: 3}
   judges: ["${judge}"]
-  unexplained: fail
 try:
   - zactor ask store commit snapshot=0 'appends=[["x", 1]]' 'read_keys=["y"]'
   - zactor ask store commit snapshot=0 'appends=[["y", 1]]' 'read_keys=["x"]'

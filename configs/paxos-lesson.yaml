@@ -23,11 +23,9 @@ nodes:
     kind: paxos.lesson.learner
     links: {acceptors: acceptor, proposers: [alice, bob]}
 sim:
-  strict: true
   workload: paxos.lesson.workload
   clients: 2
   judges: [paxos.lesson.answers, paxos.lesson.one_value]
-  unexplained: fail
 nemesis:
   - {at: 1s, do: partition, between: [learner, "*"], for: 4s}
   - {at: 8s, do: power, node: acceptor/1}

@@ -10,12 +10,10 @@ nodes:
     links: {peers: kv}
     settings: {machine: kv.store, heartbeat: 1s, election_timeout: 4s, explain: true}
 sim:
-  strict: true
   workload: kv.workload
   clients: 3
   settings: {groups: 1, rest_ms: 1000}
   judges: [linearizable, raft.is_safe]
-  unexplained: fail
 nemesis:
   - {at: 8s, do: pause, node: kv/0, for: 10s}
   - {at: 20s, do: partition, between: [kv/2, "*"], for: 6s}

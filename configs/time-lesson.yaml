@@ -13,12 +13,10 @@ nodes:
 processes:
   school: {nodes: [pupil, stamper]}
 sim:
-  strict: true
   workload: ntp.workload
   clients: 2
   settings: {rest_ms: 6000}
   judges: [ntp.truth_inside]
-  unexplained: fail
 nemesis:
   - {at: 1s, do: drift, node: pupil, ppm: 20}
   - {at: 6s, do: partition, between: [honest/0, pupil], for: 12s}

@@ -19,7 +19,6 @@ sim:
   sometimes: [calls_measured, fails_by_error, fails_by_refusal, fails_by_silence, worker_ejected, worker_failing]
   judges: [./crowd.py:GoodWorkersAreUsed, balancer.requests_add_up]
   settles: [balancer.at_rest]
-  unexplained: fail
   allow:
     - Order  # the greeter has no handler for this message, on purpose
     - Job  # nor for this one

@@ -20,6 +20,5 @@ sim:
   without: [slow_disk, full_disk, fail_sync, misdirect]
   sometimes: [calls_measured, worker_ejected]
   judges: [./crowd.py:GoodWorkersAreUsed, balancer.requests_add_up, balancer.slips_are_harmless]
-  unexplained: fail
   allow:
     - RestartingWorker.work()  # this worker fails on purpose

@@ -23,7 +23,6 @@ sim:
   sometimes: [policy_failed, request_declined, drain_confirmed, drain_refused, worker_undrained]
   judges: [balancer.orders_begin_once, balancer.requests_add_up, balancer.places_kept, balancer.slips_are_harmless]
   settles: [balancer.at_rest]
-  unexplained: fail
   allow:
     - on_reply()  # the policy divides by zero on purpose
     - pick()  # the policy raises here, or picks things that are no workers

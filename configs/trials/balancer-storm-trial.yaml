@@ -16,4 +16,3 @@ sim:
   sometimes: [calls_measured, worker_gone]
   judges: [./crowd.py:GoodWorkersAreUsed, balancer.requests_add_up]
   settles: [balancer.at_rest]
-  unexplained: fail

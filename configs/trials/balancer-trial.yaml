@@ -29,7 +29,6 @@ sim:
   judges:
     [balancer.orders_begin_once, balancer.requests_add_up, balancer.jobs_add_up, balancer.places_kept, balancer.handlers_end]
   settles: [balancer.at_rest]
-  unexplained: fail
   allow:
     - Burnt  # the workers fail on purpose from time to time
     - Broken  # the workers crash on purpose, and are restarted

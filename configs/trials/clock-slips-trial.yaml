@@ -36,4 +36,3 @@ sim:
   without: [slow_disk, full_disk, fail_sync, misdirect, refuse, lose, double, reorder]
   sometimes: [clock_stepped, clock_panic, machine_clock_jumped, host_resolved, host_unresolved]
   judges: [ntp.steps_are_logged, ntp.synced_is_confirmed]
-  unexplained: fail

@@ -22,6 +22,5 @@ sim:
   sometimes: [answered_again, told_again, journal_cut, journal_full, journal_writable, snapshot_taken, handler_failed]
   judges: [linearizable, ./accounts.py:NothingIsTakenBack]
   settles: [./accounts.py:all_has_arrived]
-  unexplained: fail
   allow:
     - BadLuck  # a handler raises it on purpose, so that its transaction is undone

@@ -34,7 +34,6 @@ sim:
   sometimes: [answered_again, told_again, message_set_aside, snapshot_taken, snapshot_failed, log_full, step_failed]
   judges: [linearizable, ./payments/statements.py:books_balance, entities.is_safe, ./payments/transfers.py:StepsAreInTime]
   settles: [entities.at_rest, entities.are_erased]
-  unexplained: fail
   allow:
     - BadLuck  # some handlers raise it on purpose, so that their transaction is undone
     - call_bank()  # the bank is down now and then, so that steps are tried again

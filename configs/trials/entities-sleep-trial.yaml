@@ -17,4 +17,3 @@ sim:
   sometimes: [group_sleeps, leader_lost_in_sleep, read_woke_deposed_leader]
   judges: [linearizable, entities.is_safe, entities.fails_over]
   settles: [entities.at_rest]
-  unexplained: fail

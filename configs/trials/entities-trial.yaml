@@ -71,7 +71,6 @@ sim:
     copy_removed, transfer_begun, step_failed, bundle_repeated, bundle_split]
   judges: [linearizable, ./payments/statements.py:books_balance, entities.is_safe, ./payments/transfers.py:StepsAreInTime]
   settles: [entities.at_rest, entities.are_erased]
-  unexplained: fail
   allow:
     - BadLuck  # some handlers raise it on purpose, so that their transaction is undone
     - call_bank()  # the bank is down now and then, so that steps are tried again

@@ -34,4 +34,3 @@ sim:
   sometimes: [journal_damaged, state_outdated, leader_too_slow]
   judges: [linearizable, files.is_sound]
   settles: [files.is_whole]
-  unexplained: fail

@@ -35,4 +35,3 @@ sim:
   sometimes: [store_replaced, folder_behind, folder_complete, chunk_copied, goes_on_alone, state_restored]
   judges: [linearizable, files.keeps_copies]
   settles: [files.is_whole]
-  unexplained: fail

@@ -32,4 +32,3 @@ sim:
     splices_read]
   judges: [linearizable, files.is_sound]
   settles: [files.is_whole]
-  unexplained: fail

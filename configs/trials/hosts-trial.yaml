@@ -26,7 +26,6 @@ sim:
   damage: {store: 1}
   judges: [linearizable, files.is_sound]
   settles: [files.is_whole]
-  unexplained: fail
   allow:
     - late_faults  # only a seed with slow disks goes on until the last faults
 nemesis:

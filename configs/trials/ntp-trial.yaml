@@ -21,4 +21,3 @@ sim:
   without: [slow_disk, full_disk, fail_sync, misdirect, refuse]
   sometimes: [clock_synced, clock_holdover, falseticker]
   judges: [ntp.truth_inside, ntp.steps_are_logged, ntp.external_consistency]
-  unexplained: fail

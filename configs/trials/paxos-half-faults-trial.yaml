@@ -23,4 +23,3 @@ sim:
   sometimes: [journal_damaged, state_outdated, leader_too_slow, snapshot_installed]
   judges: [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.once, kv.leases]
   settles: [paxos.agree, kv.leases_end]
-  unexplained: fail

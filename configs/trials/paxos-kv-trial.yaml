@@ -32,4 +32,3 @@ sim:
     [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases,
     kv.lease_ids]
   settles: [paxos.agree, kv.leases_end]
-  unexplained: fail

@@ -27,4 +27,3 @@ sim:
     [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases,
     kv.revisions]
   settles: [paxos.agree, kv.leases_end]
-  unexplained: fail

@@ -21,4 +21,3 @@ sim:
   sometimes: [snapshot_installed]
   judges: [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.once, kv.leases]
   settles: [paxos.agree, kv.leases_end]
-  unexplained: fail

@@ -34,4 +34,3 @@ sim:
   judges:
     [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases]
   settles: [paxos.agree, kv.leases_end]
-  unexplained: fail

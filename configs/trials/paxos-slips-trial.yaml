@@ -26,4 +26,3 @@ sim:
   sometimes: [handed_over, change_refused, rival_kept_out]
   judges: [linearizable, paxos.is_safe, kv.locks, kv.once, kv.leases]
   settles: [paxos.agree, kv.leases_end]
-  unexplained: fail

@@ -26,4 +26,3 @@ sim:
   settings: {looks: 10, rest_ms: 100}
   sometimes: [ballot_given_up, value_is_free, value_is_bound, value_chosen, remembered]
   judges: [paxos.lesson.answers, paxos.lesson.one_value]
-  unexplained: fail

@@ -31,4 +31,3 @@ sim:
   without: [slow_disk, full_disk, fail_sync, misdirect, refuse]
   judges: [ptp.truth_inside, ntp.steps_are_logged, ntp.external_consistency]
   settles: [ptp.one_grandmaster]
-  unexplained: fail

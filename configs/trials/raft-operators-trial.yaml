@@ -27,4 +27,3 @@ sim:
     [linearizable, raft.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases,
     kv.revisions]
   settles: [raft.agree, kv.leases_end]
-  unexplained: fail

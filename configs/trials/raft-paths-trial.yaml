@@ -21,4 +21,3 @@ sim:
   sometimes: [snapshot_installed]
   judges: [linearizable, raft.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.once, kv.leases]
   settles: [raft.agree, kv.leases_end]
-  unexplained: fail

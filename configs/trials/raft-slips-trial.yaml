@@ -26,4 +26,3 @@ sim:
   sometimes: [handed_over, transfer_refused, rival_kept_out]
   judges: [linearizable, raft.is_safe, kv.locks, kv.once, kv.leases]
   settles: [raft.agree, kv.leases_end]
-  unexplained: fail

@@ -21,4 +21,3 @@ sim:
   sometimes: [became_leader, snapshot_installed]
   judges: [strict-serializable, raft.is_safe]
   settles: [raft.agree]
-  unexplained: fail

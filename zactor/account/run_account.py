@@ -16,8 +16,7 @@ ENTRIES_MAX = 10_000
 class RunAccount:
     """The troubles of one run. `on_trouble` is called at once with each trouble that is certain and not allowed.
 
-    `used` has the entries of `allow` that have allowed something, and `allowed_names` the first names of all that.
-    `created` has the names of all actors so far.
+    `used` has the entries of `allow` that have allowed something. `created` has the names of all actors so far.
     """
 
     def __init__(self, allow: Collection[str] = (), on_trouble: Callable[[Trouble], None] | None = None) -> None:
@@ -29,7 +28,6 @@ class RunAccount:
         self.created: set[str] = set()
         self._quitters: set[str] = set()
         self.used: set[str] = set()
-        self.allowed_names: set[str] = set()
 
     def note(self, record: Record) -> None:
         """Take the record of a witness."""
@@ -55,7 +53,6 @@ class RunAccount:
         """Add a trouble, unless it is allowed."""
         if names := self._allow.intersection(trouble.allow):
             self.used |= names
-            self.allowed_names.add(trouble.allow[0])
             return
         _count(self._troubles, trouble)
         if self._on_trouble is not None:

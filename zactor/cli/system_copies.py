@@ -152,13 +152,11 @@ nodes:
     restart: {when: failure, backoff: 50ms..500ms, limit: 20 in 60s}
 peer_timeout: 1s
 sim:
-  strict: true
   workload: kv.workload
   clients: 2
   settings: {groups: 1, rest_ms: 300}
   judges: [linearizable, ./MODULE/invariants.py:INVARIANT]  # what the clients see, and the paper's safety properties
   settles: [./MODULE/invariants.py:agree]  # after the faults, all peers come to the same state
-  unexplained: fail  # a seed fails for each exception, lost message or hang that no fault explains
 """,
     "tests/test_MODULE.py": '''from __future__ import annotations
 

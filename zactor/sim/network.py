@@ -211,7 +211,7 @@ class Network:
             if direction.connection.opener is world:
                 direction.lanes.add(lane)
                 self._shake_hands(direction, lane)
-                if direction.way.bottlenecks and self._sim.judges_slow_links:
+                if direction.way.bottlenecks:
                     self._introduce(direction, lane)
             elif "#" not in to:
                 return False  # a client is answered only on lanes that the client has opened
@@ -260,8 +260,6 @@ class Network:
         sim = self._sim
         direction = queued.direction
         way = direction.way
-        if not sim.judges_slow_links:
-            return
         if not (way.shut or way.loses or way.extra_ns):  # these faults come after the bottleneck, and stop the bytes
             counts = direction.target.arrived_bytes
             source = direction.sources[queued.lane]

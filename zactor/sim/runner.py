@@ -104,19 +104,7 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     short_run: int = 0
     joins_ns: dict[int, int] = {}  # by client: when it starts, if not at once; at the latest when the faults end
     bounds: dict[str, int] = {}  # the tiny values of internal bounds, by their full names
-    judges_slow_links: bool = False  # see `Simulation`; plans of 0.6.0 lack it, and keep their runs
     stops_clients: bool = False  # whether the clients go at the healing; then only `settles` is checked
-    fails_at: str = ""  # the kind of trouble that fails this run also without `unexplained: fail`
-
-
-class SeedWarning(msgspec.Struct, frozen=True, kw_only=True):
-    """The failure of a short run that has not failed its seed. It would, with `key` set to true under `sim`."""
-
-    verdict: Word
-    rule: str
-    because: str
-    short_run: int
-    key: str
 
 
 class SeedResult(msgspec.Struct, kw_only=True):
@@ -142,9 +130,13 @@ class SeedResult(msgspec.Struct, kw_only=True):
     has_ended: bool = False  # whether all clients have come to their end, as those of a protocol that decides once
     short_runs: int = 0  # how many the seed has tried after its long run
     short_run: int = 0  # the short run to which the other fields belong, or 0 for the long run
-    warnings: tuple[SeedWarning, ...] = ()
     unexplained: tuple[Trouble, ...] = ()
     expectations: Expectations | msgspec.UnsetType = msgspec.UNSET  # only for the campaign
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the run has shown a bug. The verdicts `idle` and `unknown` only say that too little was checked."""
+        return self.verdict in ("violation", "stuck")
 
     def public(self) -> SeedResult:
         """Return the result as `--json` and a bundle have it."""
@@ -191,7 +183,6 @@ def plan_of(topology: Topology, seed: int) -> SeedPlan:
         for_ns=trial.for_ns,
         sharding=sharding,
         bounds=draw_bounds(streams.stream("bounds"), trial.bounds, seed),
-        judges_slow_links=True,
     )
 
 
@@ -364,13 +355,12 @@ class TrialRun:
         self._plan = plan
         self._trial = classes.trial
         self._sim = sim = self._new_simulation(streams_of(plan.seed, plan.short_run))
-        sim.judges_slow_links = plan.judges_slow_links
         self._booted = booted
         self._launcher = SimLauncher(sim, topology, self._fill)
         self._nemesis = Nemesis(sim, self._launcher, self._trial.damage)
         self._nemesis.did = self._did
         self._seen = ClientHistory(lambda: sim.now_ns, classes.model, self._accuse)
-        self._account = TrialAccount(self._trial, self._seen, self._accuse, plan.fails_at)
+        self._account = TrialAccount(self._trial, self._seen, self._accuse)
         self._witness = KernelWitness(self._account.note, lambda: sim.now_ns / SECOND_NS, self._account.note_unread)
         is_as_written = bool(topology.nemesis) and plan.for_ns >= self._trial.for_ns  # shrinking cuts and moves faults
         written = set(topology.nemesis).intersection(plan.faults) if is_as_written else ()
@@ -744,10 +734,10 @@ class TrialRun:
     def _after_failed_check(self, problem: UserError) -> TrialEnd:
         """Add the error of a judge or an invariant to the account, and return how the run ends.
 
-        In a long run, that is an error of the user's file, which is raised again unless the account fails the run.
+        In a long run, the error is raised again unless the account fails the run.
         """
         is_long = not self._plan.short_run
-        if is_long and (problem.__cause__ is None or self._trial.unexplained != "fail"):
+        if is_long and problem.__cause__ is None:
             raise problem
         error = problem.__cause__ or problem
         check, _, _ = str(problem).partition(" failed: ")
@@ -787,7 +777,7 @@ class TrialRun:
                 stragglers = still_there(stragglers, self._stragglers())
         except (TrialEnd, UserError) as end:
             is_at_limit = isinstance(end, TrialEnd) and end.verdict == "unknown"
-            if not (is_at_limit or self._account.troubles("", "")):
+            if not (is_at_limit or self._account.troubles()):
                 what = "the run failed after its verdict"
                 self._account.add(Trouble(sort="mistake", kind=what, what=what, allow=("heal",), detail=str(end)))
             return
@@ -808,7 +798,7 @@ class TrialRun:
         if failure is not None and result.verdict in ("ok", "idle"):
             wrong_ns = self._sim.wrong_ns if failure.sort == "exception" else None  # the others have no single moment
             result = msgspec.structs.replace(result, verdict="violation", rule=UNEXPLAINED, wrong_ns=wrong_ns)
-        troubles = self._account.troubles(result.rule, result.because)
+        troubles = self._account.troubles(result.rule)
         if self._plan.short_run:
             troubles = tuple(msgspec.structs.replace(each, short_run=self._plan.short_run) for each in troubles)
         if result.rule == UNEXPLAINED:

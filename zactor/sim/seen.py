@@ -26,38 +26,17 @@ LONGER_FOR_RARE = 4
 """How many further times of healing a trial waits for a function that no client has happened to call."""
 
 UNEXPLAINED = "unexplained"
-"""The rule that a trouble in the account of a run breaks, if the trial has `unexplained: fail`."""
-
-MISTAKES = frozenset(
-    kind.__name__
-    for kind in (
-        AssertionError, AttributeError, IndexError, KeyError, NameError, RecursionError, RuntimeError, TypeError,
-        ValueError, ZeroDivisionError, NotImplementedError, UnboundLocalError, FileNotFoundError, OSError,
-        SystemExit,
-    )
-) | {"DirectAwait"}  # fmt: skip
-"""The exceptions of a node that fail a trial also without `unexplained: fail`. This list must never change."""
+"""The rule that a trouble in the account of a run breaks."""
 
 
-def is_uncaught_failure(rule: str, because: str) -> bool:
-    """Return whether a violation only says that a client has not caught an error such as that of a failed ask."""
-    return rule == "mistake" and because[:1] == "@" and " (in " in because and raised_class(because) not in MISTAKES
-
-
-def complaining_client(rule: str, because: str) -> int | None:
-    """Return the number of the client whose `bad_answer` or exception a violation is, or None for other violations."""
-    named = re.match(r"@client-([0-9]+)", because)
-    return int(named[1]) if named and rule in ("answer", "mistake") else None
-
-
-def sort_of_mistake(because: str) -> tuple[bool, str, str]:
-    """Return whether the mistake of a violation is a client's, the class of its exception, and its file and line."""
+def sort_of_mistake(because: str) -> tuple[str, str]:
+    """Return the class of a client's exception, and its file and line."""
     place = re.search(r"([^\s/(]+:[0-9]+)\)$", because)
-    return because[:1] == "@", raised_class(because), place[1] if place else ""
+    return raised_class(because), place[1] if place else ""
 
 
 def _mistake_text(fields: Mapping[str, Any]) -> str:
-    """Describe the event `handler_failed` as a violation, in the form that the three functions above read."""
+    """Describe the event `handler_failed` as a violation, in the form that `sort_of_mistake` reads."""
     handling = f" {fields['message']}" if fields["where"] == "handler" else ""
     place = _place(fields.get("traceback", ""))
     return f"{fields['error']} (in {fields['where']}{handling}{place})"
@@ -85,8 +64,6 @@ class ClientHistory:
     ) -> None:
         self.history = History(now_ns, model, write)
         self._accuse = accuse
-        self.is_excused: Callable[[str], bool] = lambda _name: False
-        """Returns whether the account of the run decides about a node's exception whose class has this name."""
         self.calls: Counter[str] = Counter()  # by function, in the whole run
         self.finished_clients: set[str] = set()
         self.gone_clients: set[str] = set()  # they have left on purpose, and so are never `late`
@@ -104,7 +81,7 @@ class ClientHistory:
         return len(self._open)
 
     def hear(self, level: str, node: str, event: str, fields: Mapping[str, Any]) -> None:
-        """Take a log event: a client's operation, or the failure of any actor's handler. Ignore other events."""
+        """Take a log event: a client's operation, or the failure of its handler. Ignore other events."""
         if BY_USER in fields:
             return
         if event == INVOKED:
@@ -121,8 +98,8 @@ class ClientHistory:
                 self.gone_clients.add(node)
         elif event == BAD_ANSWER:
             self._accuse(f"{node}: {fields['because']}", "answer")
-        elif event == "handler_failed" and level == "error":
-            self._failed(node, fields)
+        elif event == "handler_failed" and level == "error" and node[:1] == "@":
+            self._accuse(_mistake_text(fields), "mistake")
 
     def _end(self, node: str, event: str, fields: Mapping[str, Any]) -> None:
         if (node, fields["operation"]) not in self._open:
@@ -139,12 +116,6 @@ class ClientHistory:
             self.history.fail(call)
         else:
             self.history.unknown(call)
-
-    def _failed(self, node: str, fields: Mapping[str, Any]) -> None:
-        """Accuse a failed handler of a bug, if the actor is a client or the exception is among the `MISTAKES`."""
-        name = raised_class(fields["error"])
-        if node[:1] == "@" or (name in MISTAKES and not self.is_excused(name)):
-            self._accuse(_mistake_text(fields), "mistake")
 
     def healed(self, needed: Iterable[str] = ()) -> None:
         """Note that all faults are undone.

@@ -201,10 +201,9 @@ class _Shrinker:
 
 
 def is_same_failure(first: SeedResult, second: SeedResult) -> bool:
-    """Return whether two runs break the same rule. All exceptions share one rule, so their sorts must agree, too.
+    """Return whether two runs break the same rule. All troubles share one rule, so their kinds must agree, too.
 
-    Else a fault that is moved into a client's set-up would replace the exception of a node by that of the client, and
-    a rare `assert` would give way to a common one.
+    Else a rare `assert` would give way to a common one.
     """
     if (first.verdict, first.rule) != (second.verdict, second.rule):
         return False

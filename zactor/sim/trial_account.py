@@ -8,7 +8,6 @@ from zactor.account.expectations import Expectations
 from zactor.account.run_account import RunAccount
 from zactor.account.troubles import Trouble, unchecked
 from zactor.account.witness import Record, Unexplained
-from zactor.errors import raised_class
 from zactor.judges.judge import NAMES
 from zactor.judges.models import BUILT_IN
 from zactor.judges.remarks import has_read_back
@@ -27,23 +26,19 @@ LATE_FAULTS = "late_faults"
 class TrialAccount:
     """Keeps the troubles of a run, and calls `accuse(because, rule)` for each that fails the run.
 
-    A trouble of the kind `fails_at` fails any trial. `failure` is the first trouble that has failed the run.
+    `failure` is the first trouble that has failed the run.
     """
 
-    def __init__(
-        self, trial: Trial, history: ClientHistory, accuse: Callable[[str, str], None], fails_at: str = ""
-    ) -> None:
+    def __init__(self, trial: Trial, history: ClientHistory, accuse: Callable[[str, str], None]) -> None:
         self._trial = trial
         self._history = history
         self._accuse = accuse
-        self._fails_at = fails_at
         self._account = RunAccount(trial.allow, self._on_trouble)
         self.add = self._account.add
         self.note_unread = self._account.note_unread
         self.close = self._account.close
         self.created = self._account.created
         self.failure: Trouble | None = None
-        history.is_excused = self._is_excused
 
     def note(self, record: Record) -> None:
         """Take the record of a witness. An exception of a client has its own rules, in `ClientHistory`."""
@@ -52,12 +47,9 @@ class TrialAccount:
             self._account.note(record)
 
     def _on_trouble(self, trouble: Trouble) -> None:
-        if self._trial.unexplained == "fail" or trouble.kind == self._fails_at:
+        if self._trial.unexplained == "fail" or trouble.sort == "exception":
             self.failure = self.failure or trouble
             self._accuse(trouble.sentence(), UNEXPLAINED)
-
-    def _is_excused(self, exception: str) -> bool:
-        return self._trial.unexplained == "fail" or exception in self._account.allowed_names
 
     def add_missed(self, fault: Fault, because: str) -> None:
         """Add a written fault that has not happened. Faults of one class that share their reason are of one kind."""
@@ -72,11 +64,9 @@ class TrialAccount:
             key, _, _ = text.removeprefix("sim.").partition(":")
             self.add(unchecked(text, key.partition("[")[0]))
 
-    def troubles(self, rule: str, because: str) -> tuple[Trouble, ...]:
+    def troubles(self, rule: str = "") -> tuple[Trouble, ...]:
         """Return the troubles of a run that has broken this rule, or none. One that has failed the run comes first."""
         found = self._account.troubles()
-        if rule == "mistake":  # the verdict names that exception already
-            return tuple(each for each in found if each.allow[0] != raised_class(because))
         if rule == "escape":
             found = tuple(each for each in found if "SimulationEscape" not in each.allow)
         first = self.failure.kind if self.failure else ""

@@ -102,8 +102,6 @@ class Simulation(Heap):
         super().__init__(seed)
         self.knobs = knobs
         self.peer_timeout_ns = peer_timeout_ns
-        self.judges_slow_links = True
-        """Whether the connections behind a bottleneck have the rules of time that real ones have."""
         self.trace = Trace()
         self.acted: Counter[str] = Counter()
         self.processes: dict[str, ProcessWorld] = {}

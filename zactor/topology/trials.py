@@ -174,8 +174,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     - `judges`: judges of histories, and invariants.
     - `settles`: invariants that must hold only at the end, when all faults are undone and the clients have gone.
     - `settles_at_rest`: whether they must also come to hold if no client sends anything after the healing.
-    - `strict`: whether the checks hold in any run, also in a short one that has faults from its first moment.
-    - `unexplained`: whether the troubles in the account of a run are only reported, or fail it: see `zactor.account`.
+    - `strict`: whether a short run may have faults from its first moment, and clients that join late.
+    - `unexplained`: whether each trouble in the account of a run fails it, or only an exception: see `zactor.account`.
     - `allow`: the names of the troubles that are meant.
     - `down`: the limit on the replicas that are down or recovering, by node.
     - `sometimes`: log events that a campaign of some size must see.
@@ -218,8 +218,8 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     paths: tuple[SteadyPath, ...] = ()
     bounds: dict[str, tuple[int, ...]] = {}
     settles_at_rest: bool = False
-    strict: bool = False
+    strict: bool = True
     down: dict[str, DownLimit] = {}
-    unexplained: Literal["report", "fail"] = "report"
+    unexplained: Literal["report", "fail"] = "fail"
     allow: tuple[str, ...] = ()
     libraries: tuple[str, ...] = ()

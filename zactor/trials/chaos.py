@@ -477,7 +477,7 @@ class ChaosTrial:
                 account.add(lack)
         if has_passed and account.failure is not None:
             result = msgspec.structs.replace(result, verdict="violation", rule=UNEXPLAINED)
-        troubles = account.troubles(result.rule, result.because)
+        troubles = account.troubles(result.rule)
         if result.rule == UNEXPLAINED:
             result = msgspec.structs.replace(result, because=troubles[0].sentence())
         self.notices += (f"sim.allow: {each}" for each in account.expectations().unused(self._trial.allow, troubles))

@@ -25,7 +25,7 @@ from zactor.cli.common import FAILED, OK, STANDARD, VIOLATION, home_for, print_j
 from zactor.cli.sim_log import printing_log
 from zactor.home.folders import command_name, make_folder
 from zactor.sim import runner
-from zactor.sim.bundle import Bundle, format_of
+from zactor.sim.bundle import FORMAT, Bundle
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.shrink import Shrunk, is_same_failure, shrink
@@ -48,12 +48,11 @@ def bundles_of(topology: Topology, folder: Path | None) -> Path:
     return home_for(topology, folder).folder / "sim"
 
 
-def keep(topology: Topology, plan: SeedPlan, result: SeedResult, folder: Path, ending: str = "") -> Path:
-    """Write the bundle of a failure into a folder, and return its path. `ending` follows the seed in its name."""
+def keep(topology: Topology, plan: SeedPlan, result: SeedResult, folder: Path) -> Path:
+    """Write the bundle of a failure into a folder, and return its path."""
     make_folder(folder)
-    path = folder / f"{name_of(result.seed)}{ending}.json"
+    path = folder / f"{name_of(result.seed)}.json"
     bundle = Bundle(
-        zactor_bundle=format_of(plan),
         version=VERSION,
         file=topology.file,
         text=topology.text,
@@ -174,13 +173,16 @@ def run_again(
             result = run_recorded(topology, plan, kept, listen, folder_for=folder_for)
     if result.verdict == "idle":  # a bundle has only to try its failure, and a shrunk run is always short
         result = msgspec.structs.replace(result, verdict="ok", because="")
+    if result.verdict == "ok" and not bundle.is_of_this_release:
+        because = f"the run passes, but under zactor {bundle.version} its faults may have met other messages"
+        result = msgspec.structs.replace(result, verdict="unknown", because=because)
     result = located(topology, plan, result)
     recorded = folder_for(result)
     is_shrinking = smaller and result.verdict in FAILURES
     if story and not as_json and not is_shrinking:
         _print_story(topology, plan, result, changes=changes)
     print_result(result, as_json=as_json)
-    if result.trace != bundle.result.trace and bundle.version != VERSION:  # a journal's bytes name the version
+    if result.trace != bundle.result.trace and not bundle.is_of_this_release:  # a journal's bytes name the version
         say(f"the run differs from that of {shown(path)}, perhaps only because zactor {bundle.version} made that one")
     elif result.trace != bundle.result.trace:
         say(f"the run differs from that of {shown(path)}: the code, its settings or a model have changed since then")
@@ -188,7 +190,9 @@ def run_again(
     if is_shrinking:
 
         def save(smallest: SeedPlan, its_result: SeedResult) -> None:
-            msgspec.structs.replace(bundle, plan=smallest, result=its_result).write(path)
+            msgspec.structs.replace(
+                bundle, zactor_bundle=FORMAT, version=VERSION, plan=smallest, result=its_result
+            ).write(path)
 
         found = shrunk(topology, plan, result, save)
         if not as_json:

@@ -25,7 +25,7 @@ from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.sim.heap import START_NS
 from zactor.sim.runner import SeedPlan, SeedResult
-from zactor.sim.search.seed import DoubtfulFailure, search
+from zactor.sim.search.seed import search
 from zactor.sim.search.storm import CuePair
 from zactor.sim.shared_variables import SharedVariable, VariableWatch
 from zactor.sim.spinning import SPIN_WARNINGS
@@ -65,8 +65,7 @@ class SeedReport(msgspec.Struct, frozen=True):
     """The outcome of a seed. `plan` is that of the run which has failed, if any.
 
     `long_run` is the result of the long run, whatever the short runs have found. `tally` is of the long run, `reached`
-    of the short runs, and `coverage` of all. `warning`, `doubts` and `lack` are those of `SeedOutcome`. `troubled` has
-    the plans of the runs that `result.unexplained` names, and `variables` are those that the long run has changed.
+    of the short runs, and `coverage` of all. `warning` and `lack` are those of `SeedOutcome`.
     """
 
     plan: SeedPlan
@@ -76,9 +75,7 @@ class SeedReport(msgspec.Struct, frozen=True):
     reached: frozenset[CuePair] = frozenset()
     warning: str = ""
     long_run: SeedResult | None = None
-    doubts: tuple[DoubtfulFailure, ...] = ()
     lack: str = ""
-    troubled: tuple[SeedPlan, ...] = ()
     variables: tuple[SharedVariable, ...] = ()
 
 
@@ -123,9 +120,7 @@ def run_seed(
         reached=outcome.reached,
         warning=outcome.warning,
         long_run=long_run,
-        doubts=outcome.doubts,
         lack=outcome.lack,
-        troubled=(long_plan, plan, *outcome.troubled),
         variables=variables,
     )
 

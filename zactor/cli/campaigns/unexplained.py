@@ -35,8 +35,8 @@ class CampaignAccount:
     def add(self, result: SeedResult) -> None:
         """Add the expectations of a seed. One that has failed may have ended before it could meet them."""
         if result.expectations:
-            has_failed = result.verdict in ("violation", "stuck")
-            self._expectations.merge(replace(result.expectations, lacks=()) if has_failed else result.expectations)
+            expectations = result.expectations
+            self._expectations.merge(replace(expectations, lacks=()) if result.has_failed else expectations)
 
     def unmet(self) -> tuple[Trouble, ...]:
         """Return the expectations that no seed has met so far."""
@@ -90,7 +90,11 @@ class CampaignAccount:
 
 def count_line(count: str, trial: Trial) -> str:
     """Return the last line of a command whose runs have troubles."""
-    return count if trial.unexplained == "fail" else f"{count}; with `unexplained: fail` under `sim`, such a run fails"
+    return (
+        count
+        if trial.unexplained == "fail"
+        else f"{count}; without `unexplained: report` under `sim`, such a run fails"
+    )
 
 
 def verdict_text(verdict: str, rule: str, troubles: Sequence[Trouble]) -> str:

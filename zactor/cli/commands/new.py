@@ -346,8 +346,6 @@ class Adder(Workload):
 include: topology.yaml
 sim:
   workload: ./MODULE_trial.py:Adder
-  strict: true  # the checks hold in any run, however short it is, and however early its faults come
-  unexplained: fail  # a seed fails for each exception, lost message or hang that no fault explains
 """,
     "MODULE_web.py": '''"""An app of FastAPI in front of the actors."""
 

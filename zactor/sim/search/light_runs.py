@@ -23,9 +23,6 @@ START_EVENTS = 10
 COST_PERCENT = 90
 """The time of an event of a light run, compared with that of a long run."""
 
-HEALING_EVENTS = 1500
-"""The usual number of events after which a healing is given up."""
-
 HEALING_PERCENT_MAX = 12
 SETTLING_PERCENT_MAX = 35
 """The most of all cost that goes to healings: usually, and if some checks need a healing."""
@@ -44,41 +41,39 @@ SYNCS_NS = (500_000, 5_000_000)
 class LightRuns:
     """Makes the light runs of a seed, with the numbers of replicas of its long run. The caller sets `light_bounds`.
 
-    Each run may have `weight` times the events of its tactics. The caller may change the public fields.
+    Each run may have `weight` times the events of its tactics, and `healing_events` for its healing.
+    The caller may change the public fields.
     """
 
-    def __init__(self, topology: Topology, long_plan: SeedPlan, weight: int = 1) -> None:
+    def __init__(self, topology: Topology, long_plan: SeedPlan, healing_events: int, weight: int = 1) -> None:
         self._weight = weight
         self._long_plan = replace(long_plan, bounds=light_bounds(long_plan.bounds))
         self._classes = TrialClasses(runner.as_drawn(topology, long_plan.replicas, long_plan.sharding))
         self._trial = self._classes.trial
         self._opponents = opponents_in(self._classes.topology, self._trial)
         self.unhealed_judges = list(self._classes.judges)  # those that can judge a run before its healing
-        self.stops_clients = bool(self._trial.settles)  # whether some runs stop their clients at the healing
+        self._stops_clients = bool(self._trial.settles) and self._trial.settles_at_rest  # in some runs, at the healing
         self._has_changes = False
         self._warming_chance = 0  # faults from the start would keep a slow protocol from ever working
-        self.healing_events = weight * HEALING_EVENTS
+        self._healing_events = healing_events
         self._cost = 0
         self._healing_cost = 0
         self.has_datagrams = False
 
-    def run(self, number: int, *, starts_calmly: bool, listen: Callable[[Log], None] | None = None) -> ShortRun:
-        """Draw the light run `number`, and run it. Its plan has the faults only after a trouble, or with `listen`.
-
-        With `starts_calmly`, the run begins as each long run does.
-        """
+    def run(self, number: int, listen: Callable[[Log], None] | None = None) -> ShortRun:
+        """Draw the light run `number`, and run it. Its plan has the faults only after a trouble, or with `listen`."""
         with runner.collector_off():
-            return self._run(number, listen, starts_calmly=starts_calmly)
+            return self._run(number, listen)
 
-    def _run(self, number: int, listen: Callable[[Log], None] | None, *, starts_calmly: bool) -> ShortRun:
+    def _run(self, number: int, listen: Callable[[Log], None] | None) -> ShortRun:
         streams = Heap(runner.streams_of(self._long_plan.seed, number))
         rng = IntegerRng(streams.stream("tactics"))
         is_first = not self._cost
         if is_first:
             self._has_changes = self._nodes_talk_alone(rng)
-        stops_clients = not is_first and self.stops_clients and rng.percent(20)
+        stops_clients = not is_first and self._stops_clients and rng.percent(20)
         lot = 100 if is_first else rng.below(100)
-        calm_ns = swarm.FIRST_NS if starts_calmly else 0
+        calm_ns = 0 if self._trial.strict else swarm.FIRST_NS
         tactics = WATCHING
         if not is_first:
             tactics = draw_tactics(rng, has_changes=self._has_changes, has_broadcasts=bool(self._opponents.broadcasts))
@@ -100,7 +95,7 @@ class LightRuns:
                 self._classes,
                 plan,
                 events,
-                self.healing_events,
+                self._healing_events,
                 adversary.end_faults,
                 listen=listen,
                 adversary=adversary,
@@ -122,7 +117,7 @@ class LightRuns:
             healing_cost = (result.events - run.events_before) * COST_PERCENT // 100
             self._healing_cost += healing_cost
             if not (self._needs_healing or self._classes.judges):
-                # Only `strict` has made this run heal, and that key must not cost a seed its last runs.
+                # This run has healed only for the check of progress, which must not cost a seed its last runs.
                 cost = max(START_EVENTS, cost - healing_cost - tactics.closing_events)
         return ShortRun(plan, result, adversary.reached, cost, heals)
 
@@ -157,9 +152,7 @@ class LightRuns:
             return 0
         if self._needs_healing:
             return 80
-        if self._trial.strict or self._classes.judges:
-            return min(100, tactics.events // 12)
-        return 0
+        return min(100, tactics.events // 12)
 
     def _draw_plan(self, rng: IntegerRng, tactics: Tactics, calm_ns: int) -> SeedPlan:
         fewest = swarm.fewest_clients(self._trial)

@@ -33,10 +33,10 @@ class ShortRun(NamedTuple):
     heals: bool = True  # a light run may end before the healing
 
 
-def run_short(topology: Topology, seed: int, number: int, events_max: int, *, sets_up: bool = False) -> ShortRun:
+def run_short(topology: Topology, seed: int, number: int, events_max: int) -> ShortRun:
     """Draw the short run `number` of a seed, and run it in its storm.
 
-    With `sets_up`, the run begins as each long run does: all clients together, and without faults.
+    Unless the trial is strict, the run begins as each long run does: all clients together, and without faults.
     """
     trial = runner.trial_of(topology)
     streams = Heap(runner.streams_of(seed, number))
@@ -46,8 +46,8 @@ def run_short(topology: Topology, seed: int, number: int, events_max: int, *, se
     drawn = runner.as_drawn(topology, replicas, sharding)
     targets = targets_of(drawn, trial)
     joins_ns = _draw_joins(rng, weather, swarm.fewest_clients(trial), swarm.most_clients(trial))
-    calm_ns = swarm.FIRST_NS if sets_up else 0
-    if sets_up:
+    calm_ns = 0 if trial.strict else swarm.FIRST_NS
+    if calm_ns:
         joins_ns = [0] * len(joins_ns)
     faults = slow_answers(targets, len(joins_ns), weather.answer_delay_ns, calm_ns, weather.span_ns)
     if trial.steady:
@@ -63,7 +63,6 @@ def run_short(topology: Topology, seed: int, number: int, events_max: int, *, se
         faults=faults,
         for_ns=weather.span_ns,
         bounds=draw_bounds(streams.stream("bounds"), trial.bounds, seed),
-        judges_slow_links=True,
     )
     storm = Storm(drawn, targets, weather, rng, calm_ns, events_max)
     result = runner.run(topology, plan, adversary=storm)
