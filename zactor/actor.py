@@ -161,14 +161,6 @@ class Actor:
     if typing.TYPE_CHECKING:
         check_config: Any
         disk_bytes: Any
-
-        @classmethod
-        def misplaced(cls, placed: NodeConfig, /) -> Iterable[tuple[str, str]]:
-            """The name of `check_config` in 0.1.0."""
-
-        @classmethod
-        def room_on_disk(cls, placed: NodeConfig, /) -> int:
-            """The name of `disk_bytes` in 0.1.0."""
     else:
 
         @classmethod
@@ -190,10 +182,6 @@ class Actor:
             zactor uses the number to set the size of the actor's Kubernetes volume.
             """
             return 0
-
-        # zactor calls the hooks by these names, which no setting hides.
-        misplaced = check_config
-        room_on_disk = disk_bytes
 
     @classmethod
     def _idle_settings(cls, placed: NodeConfig) -> Iterable[str]:  # noqa: ARG003

@@ -217,10 +217,6 @@ class ZeroMQPort:
         """
         self._cell.kernel.waits.say(self._cell, Say(self._cell.folder, messages))
 
-    # The names in 0.1.0:
-    hear = recv
-    say = send
-
 
 class Datagram(NamedTuple):
     """A datagram from an address, or one sent to it: then `is_sent` is True, and `stamp_ns` is the time of sending.
@@ -282,10 +278,6 @@ class Udp:
         """
         urgent = [b"urgent"] if is_urgent else []
         self._port.send([[address.encode(), content, *urgent] for address, content in datagrams])
-
-    # The names in 0.1.0:
-    hear = recv
-    say = send
 
 
 def datagrams(heard: Sequence[Sequence[bytes]]) -> list[Datagram]:

@@ -39,8 +39,8 @@ from zactor.values.hints import attribute_hints, signature_of, written_annotatio
 if typing.TYPE_CHECKING:
     from zactor.actor import Actor
 
-RENAMED_HOOKS = {"check_config": "misplaced", "disk_bytes": "room_on_disk"}
-"""Class methods that a kind may define, with their names in 0.1.0."""
+_REFUSED_HOOKS = {"misplaced": "check_config", "room_on_disk": "disk_bytes"}
+"""Names of class methods that zactor never calls, each with the hook that their author means."""
 
 COMMON_NAMES = (
     "count",
@@ -53,7 +53,8 @@ COMMON_NAMES = (
     "publish",
     "step",
     "stream",
-    *RENAMED_HOOKS,
+    "check_config",
+    "disk_bytes",
 )
 """Methods of `Actor` whose names a kind may use for its own settings, attributes and handlers."""
 
@@ -315,14 +316,24 @@ def assemble(kind: type[Actor], cell: Any, given: dict[str, Any]) -> Actor:
     return actor
 
 
-def join_hook_names(kind: Any) -> None:
-    """Give each renamed hook of a kind both its names. A setting or a handler with the new name stays as it is."""
-    for new, old in RENAMED_HOOKS.items():
-        own = next(vars(base) for base in kind.__mro__ if old in vars(base) or _is_hook(vars(base).get(new)))
-        if old not in own:
-            setattr(kind, old, own[new])
-        elif new not in own and _is_hook(inspect.getattr_static(kind, new)):
-            setattr(kind, new, own[old])
+def hook_of(kind: type, name: str) -> Any:
+    """Return the class method `check_config` or `disk_bytes` of a kind, even if a setting or a handler hides it."""
+    members = (vars(base).get(name) for base in kind.__mro__)
+    hook: Any = next(filter(_is_hook, members))
+    return hook.__get__(None, kind)
+
+
+def refuse_former_hooks(kind: type) -> None:
+    """Raise TypeError if a kind has a hook under a name that zactor does not call: its check would silently not run."""
+    for name, hook in _REFUSED_HOOKS.items():
+        member = inspect.getattr_static(kind, name, None)
+        if isinstance(member, classmethod | staticmethod):
+            where = f"{place_of(member.__func__)}: {kind.__name__}"
+            raise TypeError(f"{where} defines `{name}`, which zactor does not call; rename that method to `{hook}`")
+
+
+def read_inherits_state(kind: Any) -> None:
+    """Set `inherits` from the class variable `inherits_state`. A setting of that name declares nothing."""
     annotation = written_annotations(kind).get("inherits_state", "ClassVar")
     if vars(kind).get("inherits_state").__class__ is bool and "ClassVar" in str(annotation):
         kind.inherits = kind.inherits_state

@@ -10,7 +10,7 @@ nodes:
     settings: {snapshot_bytes: 16KiB}
     restart: &often {when: failure, backoff: 50ms..500ms, limit: 20 in 60s}
   kv:
-    kind: paxos.replica
+    kind: paxos.proposer
     replicas: 3
     links: {acceptors: acceptor, peers: kv}
     settings: {machine: kv.store, lease: 5s, snapshot_bytes: 16KiB, keep_bytes: 2KiB}

@@ -15,7 +15,6 @@ KINDS: dict[str, type[Actor]] = {
     "paxos.peer": PaxosPeer,
     "paxos.acceptor": AcceptorAlone,
     "paxos.proposer": Replica,
-    "paxos.replica": Replica,  # the former name of paxos.proposer
     "paxos.learner": LearnerReplica,
     "paxos.restless": PaxosOperator,
     "paxos.lesson.acceptor": LessonAcceptor,

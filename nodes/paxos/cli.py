@@ -32,8 +32,8 @@ from .messages import PaxosStatus
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
 
-KINDS = ("paxos.peer", "paxos.acceptor", "paxos.proposer", "paxos.replica", "paxos.learner")
-PROPOSER_KINDS = ("paxos.peer", "paxos.proposer", "paxos.replica")
+KINDS = ("paxos.peer", "paxos.acceptor", "paxos.proposer", "paxos.learner")
+PROPOSER_KINDS = ("paxos.peer", "paxos.proposer")
 ACCEPTOR_KINDS = ("paxos.peer", "paxos.acceptor")
 
 _DOING = {"leader": " (leader)", "scout": " (candidate)"}
@@ -206,6 +206,6 @@ async def _admin(client: TopologyClient, flags: PaxosFlags) -> PaxosAdmin:
     names = _members(client, *KINDS)
     members = [client.ref(name) for name in names]
     if flags.node is not None or not members:
-        mark = f"of kind {' or '.join(kind for kind in KINDS if kind != 'paxos.replica')}"
+        mark = f"of kind {' or '.join(KINDS)}"
         members = client.replicas("group", mark, lambda each: each.name in names, flags.node)
     return await connected(PaxosAdmin, client, members)

@@ -8,7 +8,7 @@ import textwrap
 from collections.abc import Iterator
 
 from tests.docs.api_source import SourceEntry, entries, members_of
-from zactor.cli.api import FIELDS, FORMER_NAMES, summary
+from zactor.cli.api import ALIASES, FIELDS, summary
 from zactor.cli.markdown import slug
 
 _LISTS = {"Args:": "Arguments:", "Raises:": "Raises:", "Attributes:": "Attributes:"}
@@ -49,8 +49,8 @@ def _head(entry: SourceEntry, level: str) -> Iterator[str]:
     if owners := dict.fromkeys(f"`{each.name.partition('.')[0]}`" for each in inherited if each.last != "from_wire"):
         yield f"It also has the members of {', '.join(owners)}."
     known = members_of(entry)
-    if former := [f"`{old}` of `{new}`" for old, new in entry.aliases.items() if new in known]:
-        yield f"{FORMER_NAMES} {', '.join(former)}."
+    if aliases := [f"`{old}` of `{new}`" for old, new in entry.aliases.items() if new in known]:
+        yield f"{ALIASES} {', '.join(aliases)}."
     if "." not in entry.name:
         origin = _ORIGINS.get(entry.form, "`from {module} import {name}`")
         yield origin.format(module=entry.module, name=entry.name)

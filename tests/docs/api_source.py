@@ -61,7 +61,7 @@ class SourceEntry(msgspec.Struct, frozen=True):
     """The public classes from which a class inherits. Members of its private bases count as its own."""
     members: tuple[SourceEntry, ...] = ()
     aliases: dict[str, str] = {}
-    """The present name for each former name of a member."""
+    """The name of the member that each alias stands for."""
 
     @property
     def last(self) -> str:

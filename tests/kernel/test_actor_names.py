@@ -1,4 +1,4 @@
-"""The names of `Actor`: new ones yield to a kind's own, former ones go on working, and its calls are type-checked."""
+"""The names of `Actor`: common ones yield to a kind's own, former hooks are refused, and its calls are type-checked."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import mypy.api
 import pytest
 
 from zactor.actor import COMMON_NAMES, Actor, NodeConfig, describe, on
-from zactor.context import Udp, ZeroMQPort
+from zactor.declarations import hook_of
 from zactor.message import Message
 from zactor.sim.virtual import Virtual
 
@@ -17,57 +17,39 @@ ROOT = Path(__file__).parents[2]
 NODE = NodeConfig("node", {}, {}, {})
 
 
-class Former(Actor):
+class Sized(Actor):
     @classmethod
-    def misplaced(cls, placed):
-        yield "former", cls.__name__
-
-    @classmethod
-    def room_on_disk(cls, placed):
+    def disk_bytes(cls, node):
         return 1
 
 
-class Present(Former):
-    inherits_state = True
+@pytest.mark.parametrize("decorator", [classmethod, staticmethod])
+@pytest.mark.parametrize(("former", "present"), [("misplaced", "check_config"), ("room_on_disk", "disk_bytes")])
+def test_a_class_with_a_former_hook_is_refused_also_if_a_mixin_has_it(former, present, decorator):
+    members = {former: decorator(lambda *_: ())}
+    text = rf"test_actor_names.py:\d+: Old defines `{former}`, .*; rename that method to `{present}`"
 
-    @classmethod
-    def check_config(cls, node):
-        yield from super().check_config(node)
-        yield "present", cls.__name__
-
-    @classmethod
-    def disk_bytes(cls, node):
-        return super().disk_bytes(node) + 2
-
-
-class Mixed(Present):
-    @classmethod
-    def misplaced(cls, placed):
-        yield from super().misplaced(placed)
-        yield "mixed", cls.__name__
+    with pytest.raises(TypeError, match=text):
+        type("Old", (Actor,), members)
+    with pytest.raises(TypeError, match=text):
+        type("Old", (type("Mixin", (), members), Actor), {})
 
 
-def test_hooks_of_both_names_extend_each_other():
-    expected = [(name, "Mixed") for name in ("former", "present", "mixed")]
+def test_a_setting_may_have_the_name_of_a_former_hook():
+    class Shelf(Actor):
+        misplaced: int = 0
 
-    assert list(Mixed.misplaced(NODE)) == list(Mixed.check_config(NODE)) == expected
-    assert (Mixed.room_on_disk(NODE), Mixed.inherits, Former.inherits) == (3, True, False)
-    assert (Udp.hear, Udp.say, ZeroMQPort.hear, ZeroMQPort.say) == (
-        Udp.recv,
-        Udp.send,
-        ZeroMQPort.recv,
-        ZeroMQPort.send,
-    )
+    assert list(describe(Shelf).settings) == ["misplaced"]
 
 
-@pytest.mark.parametrize("base", [Actor, Former])
+@pytest.mark.parametrize("base", [Actor, Sized])
 @pytest.mark.parametrize("name", [*COMMON_NAMES, "inherits_state"])
 def test_a_new_name_yields_to_a_setting(base, name):
     required = type("Required", (base,), {"__annotations__": {name: bool}})
     optional = type("Optional", (base,), {"__annotations__": {name: bool}, name: True})
 
     assert [describe(kind).settings[name].default for kind in (required, optional)] == [msgspec.UNSET, True]
-    assert (optional.room_on_disk(NODE), optional.inherits) == (base.room_on_disk(NODE), False)
+    assert (hook_of(optional, "disk_bytes")(NODE), optional.inherits) == (base.disk_bytes(NODE), False)
 
 
 class Check(Message[int]):
@@ -87,7 +69,7 @@ def test_a_new_name_yields_to_a_handler_and_to_a_mixin():
     own = virtual.add("a").life.spawn(Own, "own")
 
     assert virtual.result(virtual.outside("a").ask(own, Check())) == 7
-    assert (Own.misplaced(NODE), Own.room_on_disk(NODE)) == ((), 0)
+    assert (hook_of(Own, "check_config")(NODE), hook_of(Own, "disk_bytes")(NODE)) == ((), 0)
 
 
 @pytest.mark.extra

@@ -45,14 +45,14 @@ FULL = """\
 import asyncio, resource, sys
 from pathlib import Path
 from zactor.errors import DiskFull
-from zactor.live.disk import Disk
+from zactor.live.disk import LiveDisk
 from zactor.world import Append, Size, Write
 
 resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, 100_000))
 done = []
 
 async def main():
-    disk = Disk(Path(sys.argv[1]), lambda *completion: done.append(completion), lambda _, path: path.mkdir())
+    disk = LiveDisk(Path(sys.argv[1]), lambda *completion: done.append(completion), lambda _, path: path.mkdir())
     sizes = (60_000, 60_000, 40_000, 90_000)
     for token, size in enumerate(sizes):
         disk.begin(token, Append("n", "file", bytes(size)))

@@ -28,16 +28,16 @@ class Ham(Actor):
     async def on_start(self) -> None:
         self.heard: list[str] = []
         self.address = await self.udp.listen(self.at)
-        self.then(self.udp.hear(), self._hear)
+        self.then(self.udp.recv(), self._hear)
 
     def _hear(self, heard: Any, error: Exception | None) -> None:
         assert error is None
         self.heard += [each.content.decode() for each in datagrams(heard) if not each.is_sent]
-        self.then(self.udp.hear(), self._hear)
+        self.then(self.udp.recv(), self._hear)
 
     @on
     def call_out(self, message: Call) -> None:
-        self.udp.say([(message.address, message.text.encode())])
+        self.udp.send([(message.address, message.text.encode())])
 
     @on
     def all_heard(self, message: Heard) -> tuple[str, ...]:

@@ -50,7 +50,7 @@ class Choir(Actor):
     whisper: bool = False
 
     @classmethod
-    def misplaced(cls, placed):
+    def check_config(cls, placed):
         count, voices = len(placed.links["singers"]), placed.settings["voices"]
         assert voices >= 0
         if voices != count:

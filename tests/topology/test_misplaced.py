@@ -63,5 +63,5 @@ def test_nothing_is_asked_of_a_kind_while_settings_or_links_do_not_fit(folder: P
 
 
 def test_a_kind_that_fails_at_it_is_named_with_its_line(folder: Path) -> None:
-    with pytest.raises(UserError, match=r"Choir.misplaced failed for 'choir': .*actors_here.py:[0-9]+: AssertionError"):
+    with pytest.raises(UserError, match=r"Choir.check_config failed for 'choir': .*_here.py:[0-9]+: AssertionError"):
         wrong(folder, "soft", "voices: -1")

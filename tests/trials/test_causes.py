@@ -222,7 +222,7 @@ class Beacon(Actor):
 
     @on
     def flash(self, message: Flash) -> None:
-        self.udp.say([("127.0.0.1:98", b"hello")])
+        self.udp.send([("127.0.0.1:98", b"hello")])
 """
 
 

@@ -65,7 +65,7 @@ _OCCASIONAL_HOOKS = frozenset(
 )
 """The hooks that an actor can do without. A program may work although such a method of its class cannot be a hook."""
 
-_CLASS_HOOKS = ("check_config", "misplaced", "needs", "disk_bytes", "room_on_disk")
+_CLASS_HOOKS = ("check_config", "needs", "disk_bytes")
 
 
 def unrun_error(result: Any, what: str) -> TypeError:

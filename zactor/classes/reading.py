@@ -11,7 +11,7 @@ from zactor.classes.class_line import check_body
 from zactor.classes.handlers import SYNC, Handler, check_durable_handlers, read_handlers, read_own_handlers
 from zactor.classes.method_messages import bind_overrides, check_method_names
 from zactor.classes.methods import check_super_calls, classes_of, members_of
-from zactor.declarations import COMMON_NAMES, has_following_link, join_hook_names
+from zactor.declarations import COMMON_NAMES, has_following_link, read_inherits_state, refuse_former_hooks
 from zactor.message import Message, decoder
 from zactor.seams.seam import Seam
 
@@ -61,7 +61,8 @@ class ClassReader:
         """Check the methods of a class, and make the kernel's tables of them."""
         kind.__zactor_methods__ = None  # if the class is refused, each use of it is refused again
         self._keep_names_of_mixins(kind)
-        join_hook_names(kind)
+        refuse_former_hooks(kind)
+        read_inherits_state(kind)
         self._collect_handlers(kind)  # makes new tables, so `make_durable` below never wraps a handler twice
         kind._has_turn_end = kind.on_turn_end is not self._base.on_turn_end
         kind._description = None  # two caches of `declarations.py`, which a subclass must not inherit

@@ -2,7 +2,7 @@
 
 Nothing is imported, so `zactor help Stage.add` needs no pytest. `tests/docs/api_pages.py` writes the pages from the
 docstrings. A page has a `##` section for each public name, and below it a `###` section for each method. A section
-begins with the signature. The fields of a class, and the former names of its members, are in the class's own text.
+begins with the signature. The fields of a class, and the aliases of its members, are in the class's own text.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ PUBLIC_MODULES = (
 PAGES = Path(zactor.__file__).parent / "docs" / "api"
 
 FIELDS = "Fields and attributes:"
-FORMER_NAMES = "Former names:"
+ALIASES = "Aliases:"
 """The words with which these two parts of a class's text begin."""
 
 _SECTION = re.compile(r"^(##|###) ([\w.]+)\n\n```python\n(.*?)\n```$", re.MULTILINE | re.DOTALL)
 """Matches the start of a section: the level, the name and the signature."""
 
 _FIELD = re.compile(r"- `(?P<signature>(?P<name>\w+).*?)`(?:: (?P<text>.*))?")
-_FORMER_NAME = re.compile(r"`(\w+)` of `(\w+)`")
+_ALIAS = re.compile(r"`(\w+)` of `(\w+)`")
 
 
 class ApiEntry(msgspec.Struct):
@@ -114,7 +114,7 @@ def called(word: str) -> list[ApiEntry]:
 
 
 def members_of(entry: ApiEntry) -> dict[str, ApiEntry]:
-    """Return the members that may follow an entry after a dot, by present and former names."""
+    """Return the members that may follow an entry after a dot, by their names and aliases."""
     if not entry.is_class:
         kind = _type_of(entry)
         return {} if kind is None else members_of(kind)
@@ -122,8 +122,8 @@ def members_of(entry: ApiEntry) -> dict[str, ApiEntry]:
     for base in reversed(_bases_of(entry)):
         found |= members_of(base)
     found |= {each.last: each for each in entry.members}
-    _, _, former_names = entry.text.partition(f"\n{FORMER_NAMES}")
-    return found | {former: found[present] for former, present in _FORMER_NAME.findall(former_names)}
+    _, _, aliases = entry.text.partition(f"\n{ALIASES}")
+    return found | {alias: found[name] for alias, name in _ALIAS.findall(aliases)}
 
 
 def _bases_of(entry: ApiEntry) -> list[ApiEntry]:

@@ -65,6 +65,7 @@ from zactor.recording.rows import (
 from zactor.recording.timeline import TimelineRecorder
 from zactor.recording.values import FUNCTIONS, NotRecordable, freeze, operation_digest, recent, unkept
 from zactor.recording.variables import frozen_variables
+from zactor.stored_names import stored_name_of
 from zactor.values.bulk import packed_alone
 from zactor.values.codec import encoded, packer, widened
 from zactor.version import VERSION
@@ -656,7 +657,7 @@ class Recorder:
             given = unkept(problem)
         kind = cell.kind
         stream = None if cell.stream is None else rng_state(cell.stream)
-        return kind.__module__, kind.__qualname__, cell.generation, given, stream, self._mailbox(cell)
+        return *stored_name_of(kind), cell.generation, given, stream, self._mailbox(cell)
 
     def _mailbox(self, cell: Cell) -> list[Any] | None:
         """Return rows for the whole mailbox, and mark them as recorded. None if they are too many or not needed."""
@@ -742,7 +743,7 @@ class Recorder:
         kind = cell.kind
         seen = track.seen  # `_mailbox` marks the mail as recorded, which is undone if the entry does not fit
         stream = None if cell.stream is None else rng_state(cell.stream)
-        place = (CHECKPOINT, cell.name, kind.__module__, kind.__qualname__, cell.generation, cell.spawned)
+        place = (CHECKPOINT, cell.name, *stored_name_of(kind), cell.generation, cell.spawned)
         entry: tuple[Any, ...] = (*place, state, stream, self._mailbox(cell))
         if variables := frozen_variables(cell.own_variables()):
             entry = (*entry, variables)

@@ -24,6 +24,7 @@ from zactor.message import MESSAGE_SIZE_MAX, Keyed, Message, Ref, encode
 from zactor.recording.objects import NotRecordable as NotRecordable
 from zactor.recording.objects import Placeholder, attributes_of, error_of, find_class, with_attributes
 from zactor.seams.seam import Seam
+from zactor.stored_names import stored_name_of
 from zactor.system.checksum import crc32c
 from zactor.values import classes, codec, models, stored
 from zactor.values.array_pieces import StandInBytes
@@ -232,16 +233,16 @@ class _Freezer:
         if kind in stored.EXACT_CLASSES or (kind in (datetime.datetime, datetime.time) and has_text(value)):
             return codec.exactly(value)
         if isinstance(value, enum.Enum):  # before tuples, since a member may be a named tuple
-            return _tagged("enum", kind.__module__, kind.__qualname__, [self.freeze(value.value)])
+            return _tagged("enum", *stored_name_of(kind), [self.freeze(value.value)])
         if isinstance(value, tuple) and hasattr(kind, "_fields"):
-            return _tagged("row", kind.__module__, kind.__qualname__, self._items((), value), value._fields)  # type: ignore[attr-defined]
+            return _tagged("row", *stored_name_of(kind), self._items((), value), value._fields)  # type: ignore[attr-defined]
         is_generic = classes.generic_of(kind) is not kind or getattr(kind, "__pydantic_root_model__", False)
         if self._takes_attributes and (dataclasses.is_dataclass(kind) or is_model(kind)) and not is_generic:
             with contextlib.suppress(NotRecordable):  # else its class makes the rest from its fields
                 return self._object(value)
         if is_struct(kind):
             fields = [getattr(value, name) for name, _ in names_of(kind)]
-            return _tagged("struct", kind.__module__, kind.__qualname__, self._items(value, fields))
+            return _tagged("struct", *stored_name_of(kind), self._items(value, fields))
         # otherwise the parts may be shared, unnoticed
         if self._may_share or is_model(kind) or (kind.__hash__ is not None and not is_tensor(value)):
             with contextlib.suppress(stored.Unkeepable):
@@ -278,7 +279,7 @@ class _Freezer:
             while len(self._seen) > seen:
                 self._seen.popitem()
             raise
-        return _tagged("object", kind.__module__, kind.__qualname__, items, list(attributes))
+        return _tagged("object", *stored_name_of(kind), items, list(attributes))
 
     def _attribute(self, value: Any) -> Any:
         if self._is_in_error:
@@ -298,9 +299,9 @@ class _Freezer:
         kind = type(error)
         detail, wire = (error.detail, error.wire) if isinstance(error, Failure) else ("", "")
         if wire:
-            return _tagged("error", kind.__module__, kind.__qualname__, fields, detail, wire, str(error))
+            return _tagged("error", *stored_name_of(kind), fields, detail, wire, str(error))
         attributes = {name: self._attribute(item) for name, item in attributes_of(error).items() if item is not error}
-        return _tagged("raised", kind.__module__, kind.__qualname__, fields, attributes, _text(str(error)))
+        return _tagged("raised", *stored_name_of(kind), fields, attributes, _text(str(error)))
 
 
 def _text(value: str) -> Any:

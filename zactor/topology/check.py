@@ -147,7 +147,7 @@ def _check_placed(
 ) -> None:
     """Report the errors that the kinds' own checks find in nodes whose settings and links fit."""
     for name, node in nodes.items():
-        for word, text in asked_of(kinds[name], "misplaced", node, list):
+        for word, text in asked_of(kinds[name], "check_config", node, list):
             path = (name, "links" if word in node.links else "settings", word)
             report.add(tree.place(*path), join("nodes", *path), text)
 

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from zactor.actor import HOST_ZONE, Actor, NodeConfig, describe
+from zactor.declarations import COMMON_NAMES, hook_of
 from zactor.errors import WARNINGS_BY_CLASS, UserError
 from zactor.kernel.runtime import HOOK_NAMES, class_of
 from zactor.message import Opaque
@@ -45,12 +46,12 @@ def secrets_of(kind: type[Actor]) -> tuple[str, ...]:
 
 def asked_of(kind: type[Actor], method: str, node: NodeConfig, convert: Callable[[Any], T]) -> T:
     """Call a class method of a kind for a node, and convert the result. A failure raises `UserError` with its line."""
+    hook = hook_of(kind, method) if method in COMMON_NAMES else getattr(kind, method)
     try:
-        return convert(getattr(kind, method)(node))
+        return convert(hook(node))
     except Exception as error:
         text = f"{registry.place_of(error)}{type(error).__name__}: {error}"
-        written = getattr(getattr(kind, method), "__name__", method)  # a renamed hook has two names
-        raise UserError(f"{kind.__name__}.{written} failed for {node.name!r}: {text}") from error
+        raise UserError(f"{kind.__name__}.{method} failed for {node.name!r}: {text}") from error
 
 
 def _of_kind(kind: type[Actor]) -> dict[str, Any]:
@@ -114,7 +115,7 @@ def _of_node(kind: type[Actor], node: NodeConfig) -> dict[str, Any]:
     return {
         "listen": listen if isinstance(listen, str) else "",
         "idle_settings": tuple(idle_settings(kind, node)) or msgspec.UNSET,
-        "room_bytes": asked_of(kind, "room_on_disk", node, int),
+        "room_bytes": asked_of(kind, "disk_bytes", node, int),
         "needs": asked_of(kind, "needs", node, tuple),
     }
 

@@ -12,17 +12,17 @@ from zactor.topology.model import Instance, NodeSpec
 COPIES = "@copies"
 KEYED = "@keyed:"
 
-FORMER_NAMES = {"paxos.proposer": "paxos.replica"}
-"""The former name of each shipped kind that was renamed. A topology may have either name."""
+_STORED_KINDS = {"paxos.proposer": "paxos.replica"}
+"""The shipped kinds whose state is stored under another name than that of the kind."""
 
 
 def stored_name(kind: str) -> str:
-    """Return the name under which a kind's state is stored: its oldest name, which every version of zactor knows."""
-    return FORMER_NAMES.get(kind, kind)
+    """Return the name under which a kind's state is stored."""
+    return _STORED_KINDS.get(kind, kind)
 
 
 def state_kind(spec: NodeSpec | Instance) -> str:
-    """Return the kind that is recorded with a node's state: its oldest name, or a mark for shards or copies."""
+    """Return the kind that is recorded with a node's state: its stored name, or a mark for shards or copies."""
     if not spec.sharding:
         return stored_name(spec.kind)
     return f"{KEYED}{spec.sharding.shards}" if spec.keyed else COPIES

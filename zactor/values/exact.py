@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from zactor.stored_names import stored_name_of
 from zactor.values import stored
 from zactor.values.plain import decode_any
 from zactor.values.secret import BLANK, Secret, marked
@@ -36,7 +37,7 @@ class _ShownWriter(stored.ValueWriter):
     """Writes a value that is only shown and never read back, so its classes need not be found by name."""
 
     def _name(self, kind: type) -> tuple[str, str]:
-        return kind.__module__, kind.__qualname__
+        return stored_name_of(kind)
 
 
 class ExactForm:

@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw, ValidationError
 
+from zactor.stored_names import stored_name_of
 from zactor.values import arrays, classes, models, stored
 from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
 from zactor.values.comparing import fits
@@ -167,7 +168,8 @@ class ValueReader:
             return found
 
         def is_meant(kind: type) -> bool:
-            return kind.__qualname__ == name and _may_be_same_file(kind.__module__, module)
+            own_module, own_name = stored_name_of(kind)
+            return own_name == name and _may_be_same_file(own_module, module)
 
         named = list(filter(is_meant, self.declared))
         if not named and "<locals>" not in name:

@@ -37,6 +37,7 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 from msgspec.msgpack import Ext
 
+from zactor.stored_names import stored_name
 from zactor.values import arrays, classes, models, tensors
 from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
 from zactor.values.comparing import same
@@ -204,7 +205,7 @@ class ValueWriter:
         if not self._is_sent and kind in self.classes and (names := _simple_fields(kind)) is not None:  # the fast path
             fields = value.__dict__
             if tuple(fields) == names and not (self._marks_public and former_names_of(kind)):
-                return _TAGS["class"], kind.__module__, kind.__qualname__, self._fields(kind, fields)
+                return _TAGS["class"], *stored_name(kind.__module__, kind.__qualname__), self._fields(kind, fields)
         return (_TAGS["unset"], None) if value is msgspec.UNSET else self._object(value)
 
     def _each(self, values: Collection[Any]) -> list[Any]:
@@ -332,7 +333,7 @@ class ValueWriter:
 
     def _name(self, kind: type) -> tuple[str, str]:
         """Return the module and the name of a class. Raises `Unkeepable` if a reader would not find the class."""
-        name = kind.__module__, kind.__qualname__
+        name = stored_name(kind.__module__, kind.__qualname__)
         if kind not in self.classes:
             if self._find(*name) is not kind:
                 hint = "define the class at the top of its file, under that name"

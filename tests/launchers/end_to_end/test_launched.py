@@ -56,7 +56,7 @@ PROGRAM = f"""\
 import asyncio, os, sys, time
 from pathlib import Path
 import zactor
-from zactor import registry
+from zactor.plugins import registry
 
 actors = sys.modules[registry.find("{ACTORS}:Echo", Path("/")).__module__]
 """

@@ -365,7 +365,7 @@ class Stranger(Actor):
 
     @on
     def throw(self, message: Throw) -> None:
-        self.udp.say([(message.address, packet) for packet in message.packets])
+        self.udp.send([(message.address, packet) for packet in message.packets])
 
 
 def test_what_strangers_send_is_counted_and_changes_nothing(stage: Simulated) -> None:

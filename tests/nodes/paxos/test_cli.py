@@ -135,20 +135,21 @@ def test_a_leader_or_scout_need_not_be_an_acceptor(role: str, doing: str) -> Non
     assert roles_of(role, has_all_roles=True, is_acceptor=False) == f"proposer, learner ({doing})"
 
 
-def test_a_proposer_has_the_state_and_the_saves_of_its_former_name(tmp_path: Path) -> None:
+def test_a_proposer_stores_its_state_under_the_kind_paxos_replica(tmp_path: Path) -> None:
     topology = """
         name: roles
         nodes:
           acceptor: {kind: paxos.acceptor, links: {acceptors: acceptor, peers: kv}}
-          kv: {kind: paxos.replica, links: {acceptors: acceptor, peers: kv}, settings: {machine: kv.store}}
+          kv: {kind: paxos.proposer, links: {acceptors: acceptor, peers: kv}, settings: {machine: kv.store}}
         processes: {all: {nodes: [acceptor, kv]}}
     """
     with Launched(tmp_path, textwrap.dedent(topology)) as launched:
         run(launched.ready(), "kv", "put", "greeting", "hello", "-n", "kv")
         run(launched, "save", str(tmp_path / "saved"))
         run(launched, "down")
+    assert any(b"paxos.replica" in each.read_bytes() for each in tmp_path.rglob("kv/*") if each.is_file())
 
-    with Launched(tmp_path, textwrap.dedent(topology).replace("paxos.replica", "paxos.proposer")) as launched:
+    with Launched(tmp_path, textwrap.dedent(topology)) as launched:
         assert run(launched.ready(), "kv", "get", "greeting", "-n", "kv") == "hello\n"
         assert "proposer (leader)" in run(launched, "paxos", "status")
         assert status(launched)["kv"]["role"] == "leader"

@@ -15,7 +15,6 @@ from zactor.cli.common import JsonOption, OutputOption, print_json, print_table,
 from zactor.cli.message_args import describe_fields
 from zactor.plugins import registry
 from zactor.plugins.apart import apart
-from zactor.topology.statekinds import FORMER_NAMES
 from zactor.values.words import plain, to_json, type_name, written
 
 app = typer.Typer()
@@ -67,8 +66,7 @@ def _schema() -> str:
 
 def _listed() -> tuple[list[tuple[str, str]], dict[str, str]]:
     """Return each kind with the first line of its docstring, and the packages that cannot be used."""
-    former = {name: f"The former name of {today}." for today, name in FORMER_NAMES.items()}
-    documents = {name: former.get(name) or _document(registry.find(name, None)) for name in registry.names()}
+    documents = {name: _document(registry.find(name, None)) for name in registry.names()}
     rows = [(name, text.partition("\n")[0]) for name, text in documents.items()]
     return rows, registry.broken()
 

@@ -22,9 +22,10 @@ import msgspec
 from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, array_classes, basic_mark, layout_of
 from zactor.message import Message
 from zactor.stateful.durable.stored_errors import migrated_error, migrated_wire
+from zactor.stored_names import stored_name_of, stored_path_of
 from zactor.system.checksum import crc32c
 from zactor.values.changes import Migration, Shapes, are_current, classes_named_in, shape_of, shapes_of
-from zactor.values.classes import class_named, is_shipped, with_subclasses
+from zactor.values.classes import class_named, is_found_by_name, is_shipped, with_subclasses
 from zactor.values.codec import check_readable, encode, encoded, packed
 from zactor.values.sent_changes import OmittedDefaults, classes_in_type, omitted_defaults, read_changed
 from zactor.values.stored import StoredObject, Unkeepable, class_for, dumps, has_objects
@@ -112,10 +113,10 @@ def _declared(form: Form, message: Any) -> frozenset[type] | None:
 def kept_type(form: Form, message: Any, classes: frozenset[type], position: int | None = None) -> KeptType | None:
     """Return the `KeptType` of some classes. None: there is no class, or a later process could not find one by name."""
     named = classes if message is None else classes | {message}
-    if not classes or any(class_named(each.__module__, each.__qualname__) is not each for each in named):
+    if not classes or not all(map(is_found_by_name, named)):
         return None
-    module, name = ("", "") if message is None else (message.__module__, message.__qualname__)
-    defaults = {f"{each.__module__}:{each.__qualname__}": omitted_defaults(describe_type(each)) for each in classes}
+    module, name = ("", "") if message is None else stored_name_of(message)
+    defaults = {stored_path_of(each): omitted_defaults(describe_type(each)) for each in classes}
     omitted = {owner: found for owner, found in sorted(defaults.items()) if found}
     keys = keys_in(message.answer) if form == "answer" else {}
     entry = ShapesEntry(form, module, name, shapes_of(classes), _layout_mark(form, message), position, omitted, keys)
@@ -197,7 +198,7 @@ def _converted(
         entry.form == "message" and class_named(entry.module, entry.name) is None
     ):  # it has moved, and kept its wire name
         old_shape = shapes.pop(f"{entry.module}:{entry.name}", shape_of(message))
-        shapes[f"{message.__module__}:{message.__qualname__}"] = old_shape
+        shapes[stored_path_of(message)] = old_shape
     annotation = message if entry.form == "message" else message.answer
     migration = Migration(shapes, how, is_upgrade=is_upgrade)
     value = read_changed(annotation, body, shapes, migration, entry.omitted, array_classes(layout))
@@ -219,6 +220,6 @@ def _message_class(entry: ShapesEntry, wire: str) -> Any:
         return class_for(StoredObject(entry.module, entry.name, {}, None))
     except Exception as problem:
         for each in with_subclasses(Message) if wire else ():
-            if vars(each).get("wire") == wire and class_named(each.__module__, each.__qualname__) is each:
+            if vars(each).get("wire") == wire and is_found_by_name(each):
                 return each
         raise MessageIsGone(str(problem)) from None

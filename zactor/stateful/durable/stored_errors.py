@@ -25,8 +25,9 @@ from typing import Any, NamedTuple, TypeAlias, cast
 
 from zactor.errors import Failure, plugin_name
 from zactor.stateful.durable.library_errors import from_library_part, library_part
+from zactor.stored_names import stored_name_of
 from zactor.values.changes import Migration, ShapeMismatch, classes_named_in
-from zactor.values.classes import attributes_in, class_named, field_names, is_shipped, without_imports
+from zactor.values.classes import attributes_in, class_named, field_names, is_found_by_name, is_shipped, without_imports
 from zactor.values.secret import Secret
 from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
 from zactor.values.text import readable
@@ -150,7 +151,7 @@ class _ErrorWriter:
         if kind not in self._found:
             self._found[kind] = list(_named_classes(kind))
         found = self._found[kind]
-        names = [(each.__module__, each.__qualname__) for each in found]
+        names = [stored_name_of(each) for each in found]
         if found[0] is kind:
             return names, {}
         attributes = {_NAME: dumps(kind.__name__)}
@@ -222,7 +223,7 @@ class _ErrorWriter:
 def _named_classes(kind: type) -> Iterator[type]:
     """Yield each class of the MRO that can be found by name, up to the first built-in class."""
     for each in kind.__mro__:
-        if issubclass(each, BaseException) and class_named(each.__module__, each.__qualname__) is each:
+        if issubclass(each, BaseException) and is_found_by_name(each):
             yield each
             if each.__module__ == "builtins":
                 return
@@ -508,8 +509,8 @@ def migrated_error(content: bytes, migration: Migration) -> bytes:
     kind = _present_class(module, name, stored.wire)
     if kind is None and (module, name) in migration.old_classes():
         raise _lost(module, name)
-    if kind is not None and (kind.__module__, kind.__qualname__) != (module, name):
-        classes = [(each.__module__, each.__qualname__) for each in kind.__mro__ if issubclass(each, BaseException)]
+    if kind is not None and stored_name_of(kind) != (module, name):
+        classes = [stored_name_of(each) for each in kind.__mro__ if issubclass(each, BaseException)]
         stored = stored._replace(classes=classes, wire=kind.wire if issubclass(kind, Failure) else "")
     arguments = [_migrated_part(each, migration) for each in stored.arguments]
     attributes = {name: _migrated_part(each, migration) for name, each in stored.attributes.items()}
@@ -520,7 +521,7 @@ def classes_of_failure(wire: str, error: bytes) -> set[type]:
     """Return the classes that the failure of an ask needs. `error` is the whole stored exception, or b""."""
     found = classes_of_error(error) if error else set()
     kind = Failure.by_wire.get(wire)
-    if kind is not None and not is_shipped(kind) and class_named(kind.__module__, kind.__qualname__) is kind:
+    if kind is not None and not is_shipped(kind) and is_found_by_name(kind):
         found.add(kind)
     return found
 
@@ -549,7 +550,7 @@ def _present_class(module: str, name: str, wire: str) -> type[BaseException] | N
         kind = class_named(module, name)
     moved = Failure.by_wire.get(wire)
     if kind is None and moved is not None and moved.wire == wire:
-        kind = class_named(moved.__module__, moved.__qualname__)
+        kind = class_named(*stored_name_of(moved))
     return kind if kind is not None and issubclass(kind, BaseException) else None
 
 

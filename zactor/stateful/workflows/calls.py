@@ -46,6 +46,7 @@ from zactor.stateful.workflows.history import (
 from zactor.stateful.workflows.python_marks import PythonMarks, portable_path
 from zactor.stateful.workflows.result_types import ResultType, answer_type_of, plain_result_type, result_type_of
 from zactor.stateful.workflows.surroundings import RunSurroundings
+from zactor.stored_names import stored_name, stored_path_of
 from zactor.system.checksum import crc32c
 from zactor.values.fingerprints import digest_of_argument, has_digest
 from zactor.values.plain import PLAIN, encode
@@ -252,7 +253,7 @@ class RunCalls:
                 self.pythons.note_lambdas(number, real)
             command.function = real.path.removesuffix(command.name) if real.last_name == command.name else real.path
         elif sort == ASK and call.subject.__class__.answer not in _PLAIN_ANSWERS:  # for `ask_class_of`
-            command.function = f"{call.subject.__module__}:{call.subject.__class__.__qualname__}"
+            command.function = stored_path_of(call.subject.__class__)
         if recorded is None:
             arguments = _arguments_of(call, real)
             command.arguments = self._digests(arguments)
@@ -296,7 +297,8 @@ class RunCalls:
         function = call.subject
         if call.named or function.__dict__ or self._around.secrets or self._key_format != KEYS_BY_CALL:
             return False
-        if function.__qualname__ != command.name or command.name == LAMBDA or len(call.values) > ARGUMENTS_MAX:
+        module, name = stored_name(function.__module__ or "builtins", function.__qualname__)
+        if name != command.name or command.name == LAMBDA or len(call.values) > ARGUMENTS_MAX:
             return False
         fingerprint = b""
         for position, value in enumerate(call.values):
@@ -308,7 +310,7 @@ class RunCalls:
             else:
                 digest = digest_of_argument(value, position, self._around)
             fingerprint += digest.to_bytes(4, "little")
-        command.function = f"{function.__module__ or 'builtins'}."
+        command.function = f"{module}."
         command.arguments = fingerprint
         command.result_type = plain_result_type(function).checksum
         # This must equal the mark of `_new_key_mark`, since a restored run may repeat the step by either way.
