@@ -7,11 +7,10 @@ idempotency key of a step depends on the module of its function. These names mus
 
 import functools
 import importlib.util
-import os
 
 from zactor.stored_names.table import ALIASES, PLACES
 
-_SHIPPED_FOLDER = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(__file__))), "nodes", "")
+_SHIPPED_FOLDER = __file__.rsplit("/", 3)[0] + "/nodes/"
 
 
 def _paths(table: dict[tuple[str, str], str]) -> dict[str, str]:
