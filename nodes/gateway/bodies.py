@@ -6,7 +6,6 @@ is built.
 
 from __future__ import annotations
 
-import codecs
 import re
 from itertools import accumulate
 from typing import Any
@@ -15,7 +14,6 @@ import msgpack  # type: ignore[import-untyped]
 import msgspec
 
 from zactor.message import MESSAGE_SIZE_MAX
-from zactor.values.text import text_of
 
 from .errors import GatewayError
 
@@ -27,7 +25,6 @@ CONTAINERS_MAX = 250_000
 
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
 _STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
-_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HALF_PAIR = re.compile(rb"(?<!\\)\\ud[89ab]..(?!\\ud[c-f])", re.IGNORECASE)
 _check_syntax = msgspec.json.Decoder(msgspec.Raw).decode
 
@@ -45,15 +42,10 @@ def malformed(because: object) -> GatewayError:
 def bounded_json(body: bytes) -> bytes:
     """Check the size, depth and number of containers of a JSON body, but not its syntax. Raises `GatewayError`.
 
-    Return the body as UTF-8 bytes. An empty body gives `{}`.
+    Return the body, or `{}` for an empty body.
     """
     if len(body) > MESSAGE_SIZE_MAX:
         raise too_large()
-    if body.startswith(_MARKS):  # as Windows saves files
-        try:
-            body = text_of(body).encode()
-        except UnicodeError:
-            raise malformed("the body is not JSON: it is not UTF-8") from None
     if len(body) > DEPTH_MAX and body.count(b"[") + body.count(b"{") > DEPTH_MAX:
         # Keep only the brackets outside of strings. Each becomes +1 or -1, and their running sum is the depth.
         unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")

@@ -78,7 +78,7 @@ def bounded_lines(file: BinaryIO, name: str) -> Iterator[bytes]:
 
 def read_with_head(lines: Iterable[bytes], name: str) -> tuple[FirstLine, list[ExportLine]]:
     """Parse the lines of a saved store, and return head and items. Raises `UserError`, which names the wrong line."""
-    numbered = ((number, line) for number, line in enumerate(lines_of(lines), 1) if line.strip())
+    numbered = ((number, line) for number, line in enumerate(lines_of(lines, name), 1) if line.strip())
     number, first = next(numbered, (1, b""))
     items = []
     size = 0

@@ -276,14 +276,14 @@ def test_a_file_that_may_not_be_read_is_an_error_of_its_own(folder: Path) -> Non
 def test_a_file_that_is_no_utf_8_is_told_its_line(folder: Path) -> None:
     (folder / "t.yaml").write_bytes(b"name: t\nnodes: \xff\n")
 
-    with pytest.raises(UserError, match=r"^t\.yaml:2: a topology must be UTF-8, found the byte 0xff; save it as UTF-8"):
+    with pytest.raises(UserError, match=r"^t\.yaml:2: expected UTF-8, found the byte 0xff; save it as UTF-8"):
         read.load(Path("t.yaml"))
 
 
 def test_a_file_over_its_bound_is_refused_unread(folder: Path) -> None:
     (folder / "t.yaml").write_bytes(b"#" * (compose.FILE_SIZE_MAX + 1))
 
-    with pytest.raises(UserError, match="a topology may have at most 1MiB"):
+    with pytest.raises(UserError, match="too large: it has more than 1048576 bytes"):
         read.load(Path("t.yaml"))
 
 

@@ -56,7 +56,7 @@ TEXT = "né\nzwei\r\n"
 )
 def test_a_text_is_read_as_people_save_it(saved: bytes) -> None:
     assert text_of(saved) == TEXT
-    assert b"".join(lines_of(io.BytesIO(saved))).decode() == TEXT
+    assert b"".join(lines_of(io.BytesIO(saved), "t")).decode().splitlines() == TEXT.splitlines()
 
 
 @pytest.mark.parametrize(

@@ -14,15 +14,16 @@ from pathlib import Path
 
 from zactor.errors import UserError
 from zactor.home.folders import FILE_SUFFIXES, Home, LockFile, chosen_folder, home_of
+from zactor.values.text import text_of
 
 DEFAULT_NAME = "topology.yaml"
 
 HEAD_BYTES = 1 << 16
 """Bytes of a YAML file that are read to tell whether it is a topology."""
 
-_HAS_NAME = re.compile(rb"""(^|^\xef\xbb\xbf|^\{|^\s+"|, *)["']?name["']? *:""", re.MULTILINE)
-_HAS_NODES = re.compile(rb"""(^|^\xef\xbb\xbf|^\{|^\s+"|, *)["']?(nodes|include)["']? *:""", re.MULTILINE)
-_IS_OF_ANOTHER_TOOL = re.compile(rb"^(services|apiVersion|kind):", re.MULTILINE)
+_HAS_NAME = re.compile(r"""(^|^\{|^\s+"|, *)["']?name["']? *:""", re.MULTILINE)
+_HAS_NODES = re.compile(r"""(^|^\{|^\s+"|, *)["']?(nodes|include)["']? *:""", re.MULTILINE)
+_IS_OF_ANOTHER_TOOL = re.compile(r"^(services|apiVersion|kind):", re.MULTILINE)
 """Files of Docker Compose and of Kubernetes may have a `name`, too, and `include` or `nodes`."""
 
 
@@ -83,7 +84,7 @@ def _is_topology(file: Path) -> bool:
         return (file.parent / ".zactor" / file.stem.lower()).is_dir()
     try:
         with file.open("rb") as opened:
-            head = opened.read(HEAD_BYTES)
+            head = text_of(opened.read(HEAD_BYTES), "replace")
     except OSError:
         return False
     if file.name == DEFAULT_NAME:

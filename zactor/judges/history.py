@@ -254,7 +254,7 @@ def read(lines: Iterable[bytes], name: str) -> HistoryFile:
 
     Raises `UserError` if the first line is not the header of a history.
     """
-    rest = lines_of(lines)
+    rest = lines_of(lines, name)
     header = _header(next(rest, b""), name)
     log = _OperationLog()
     damage = None

@@ -13,7 +13,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.plugins.apart import apart, quietly
-from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from, read_text
+from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from
 from zactor.topology.diagnostics import Diagnostic, Diagnostics, TopologyError
 from zactor.topology.hosts import off_hosts
 from zactor.topology.model import Topology, file_and_class
@@ -22,7 +22,7 @@ from zactor.topology.read import composed, read, read_python
 from zactor.topology.secrets import SIZE_MAX, wants_piped
 from zactor.topology.values import is_name
 from zactor.units import format_size
-from zactor.values.text import decode_text
+from zactor.values.text import decode_text, read_text
 
 PIPED = "<stdin>"
 """The file name of a topology that comes by standard input. Its paths are relative to the current folder."""
@@ -53,7 +53,7 @@ class GivenTopology(msgspec.Struct, frozen=True):
             )
         if path != Path("-"):
             piped = decode_text(sys.stdin.buffer.read(SIZE_MAX)) if wants_piped(overrides) else ""
-            text = f'name: "{topology_name(path)}"' if path.suffix == ".py" else read_text(path)
+            text = f'name: "{topology_name(path)}"' if path.suffix == ".py" else read_text(path, FILE_SIZE_MAX)
             return cls(text, path, overrides, piped, chosen, http_port)
         if wants_piped(overrides):
             raise UserError(

@@ -6,8 +6,8 @@ names that are not UTF-8 (PEP 383), and so into every error that quotes such a n
 
 from __future__ import annotations
 
-import codecs
 import difflib
+import json
 import re
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
@@ -22,11 +22,9 @@ def readable(text: str) -> str:
     return text.encode("utf-8", "backslashreplace").decode()
 
 
-def text_of(content: bytes) -> str:
-    """Decode a text file as UTF-8, or as UTF-16 if its byte order mark says so. Raises UnicodeDecodeError."""
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return content.decode("utf-16")
-    return content.removeprefix(codecs.BOM_UTF8).decode()
+def text_of(content: bytes, errors: str = "strict") -> str:
+    """Decode a text file: UTF-8, UTF-16 or UTF-32, with or without a byte order mark. Raises UnicodeDecodeError."""
+    return content.decode(json.detect_encoding(content), errors)
 
 
 def decode_text(content: bytes, name: str | Path = "standard input") -> str:
@@ -34,7 +32,7 @@ def decode_text(content: bytes, name: str | Path = "standard input") -> str:
     try:
         return text_of(content).replace("\r\n", "\n")
     except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
+        line = error.object.count(b"\n", 0, error.start) + 1
         fix = "save it as UTF-8 (its present encoding may be Windows-1252, also called ANSI, or Latin-1)"
         found = error.object[error.start]
         raise UserError(f"{name}:{line}: expected UTF-8, found the byte {found:#04x}; {fix}") from None
@@ -52,15 +50,15 @@ def read_text(path: str | Path, size_max: int = 16 << 20) -> str:
     return decode_text(content, path)
 
 
-def lines_of(lines: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the lines of a text file in UTF-8 and without a byte order mark. The file may be in UTF-16."""
+def lines_of(lines: Iterable[bytes], name: str) -> Iterator[bytes]:
+    """Yield the lines of a text file in plain UTF-8. A file in another form is read whole. Raises `UserError`."""
     rest = iter(lines)
     first = next(rest, b"")
-    if first.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        yield from text_of(first + b"".join(rest)).encode().splitlines(keepends=True)
-        return
-    yield first.removeprefix(codecs.BOM_UTF8)
-    yield from rest
+    if json.detect_encoding(first) == "utf-8":
+        yield first
+        yield from rest
+    else:
+        yield from decode_text(first + b"".join(rest), name).encode().splitlines(keepends=True) or [b""]
 
 
 _CONTROL_CHARACTERS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")

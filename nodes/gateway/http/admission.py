@@ -6,7 +6,6 @@ a name of loopback, against DNS rebinding. And the page must be the gateway's ow
 
 from __future__ import annotations
 
-import codecs
 import functools
 from collections.abc import Mapping
 from typing import Any, TypeAlias
@@ -83,7 +82,7 @@ class WebAdmission:
             return ""
         if b"authorization" in headers:
             scheme, _, token = headers[b"authorization"].partition(b" ")
-            token = token.strip().removeprefix(codecs.BOM_UTF8) if scheme.lower() == b"bearer" else b""
+            token = token.strip() if scheme.lower() == b"bearer" else b""
         if not token:
             hint = (
                 "Authorization: Bearer TOKEN; the gateway's operator can create a token with: zactor key new NAME "

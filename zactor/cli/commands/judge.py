@@ -200,7 +200,7 @@ def _read(file: Path) -> HistoryFile:
 
 def _read_lines(lines_of_file: Iterable[bytes], name: str) -> HistoryFile:
     """Read a history of zactor or of Jepsen. The first line with any text shows which of them it is."""
-    rest = lines_of(lines_of_file)
+    rest = lines_of(lines_of_file, name)
     head = []
     for line in rest:
         head.append(line)

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from zactor.errors import UserError
 from zactor.topology.model import Env, Instance, NodeSpec, Process, Topology
 from zactor.topology.resizes import placed, predecessors
+from zactor.values.text import read_text
 
 Steps = tuple[str | int, ...]
 
@@ -203,14 +204,14 @@ class _PresentSecrets:
 
     def _written(self, steps: Steps) -> Iterator[tuple[Any, Any]]:
         """Yield the tree at a path of the present file, if there is one, with a reader for its secret."""
-        from zactor.topology.compose import Composer, overrides_from, read_text
+        from zactor.topology.compose import FILE_SIZE_MAX, Composer, overrides_from
         from zactor.topology.diagnostics import Diagnostics
         from zactor.topology.secrets import SecretReader
 
         file = Path(self._kept.folder, Path(self._kept.file).name)
         text = ""
         with contextlib.suppress(UserError):
-            text = "" if file.suffix == ".py" else read_text(file)
+            text = "" if file.suffix == ".py" else read_text(file, FILE_SIZE_MAX)
         overrides = overrides_from(self._overrides)
         report = Diagnostics(str(file), text)
         # The file may be gone or broken, or lack the node. An override needs only the node's name.

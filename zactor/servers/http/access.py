@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import codecs
 import contextlib
 import errno
+import json
 import os
 import re
 from collections.abc import Callable, Iterable
@@ -120,9 +120,9 @@ def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
 
 
 def _as_utf8(pem: Path) -> contextlib.AbstractContextManager[Path]:
-    """Give the path of a PEM file, or of a copy without the byte order mark: OpenSSL reads no UTF-16."""
+    """Give the path of a PEM file, or of a copy in plain UTF-8 if it has another form: OpenSSL reads no UTF-16."""
     content = pem.read_bytes() if pem.is_file() else b""  # a pipe can be read only once
-    if not content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+    if json.detect_encoding(content) == "utf-8":
         return contextlib.nullcontext(pem)
     return temporary_path(decode_text(content, pem).encode())
 
