@@ -10,11 +10,12 @@ from zactor.actor import Actor
 from .actor import Broker
 from .demo_worker import DemoWorker
 from .load import LoadGenerator
+from .messages import NoService
 from .policies.policy import Policy
 from .workers import PoolWorker, Request, Workers
 from .workload import BalancerWorkload
 
-__all__ = ["Broker", "Policy", "PoolWorker", "Request", "Workers"]
+__all__ = ["Broker", "NoService", "Policy", "PoolWorker", "Request", "Workers"]
 
 KINDS: dict[str, type[Actor]] = {
     "balancer.broker": Broker,

@@ -7,22 +7,17 @@ release has written. Remove a name only together with its class, and only if no 
 from __future__ import annotations
 
 import dataclasses
-import enum
-import functools
-import importlib
 import inspect
-import pkgutil
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from types import ModuleType
 
 import msgspec
 import pytest
 
-import nodes
 import zactor
+from tests.support.own_classes import own_modules, storable_classes
 from zactor import stored_names
 from zactor.errors import Failure, is_own_module
 from zactor.message import Message
@@ -36,36 +31,6 @@ from zactor.values.classes import class_named
 from zactor.values.stored import dumps, loads
 
 HERE = Path(__file__).parent
-
-STORABLE = (BaseException, enum.Enum, msgspec.Struct, zactor.Actor)  # a recording names the class of each actor
-STANDARD = (str, int, float, bytes, bytearray, tuple, list, set, frozenset, dict)
-
-
-@functools.cache
-def own_modules() -> list[ModuleType]:
-    return [
-        importlib.import_module(found.name)
-        for package in (zactor, nodes)
-        for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")
-        if "-" not in found.name  # compiled files
-        if found.name != "zactor.launchers.backup.sftp"  # it needs paramiko, and has no class that can be stored
-    ]
-
-
-def classes_in(holder: ModuleType | type, module: str, prefix: str = "") -> Iterator[type]:
-    for name, each in list(vars(holder).items()):
-        if isinstance(each, type) and (each.__module__, each.__qualname__) == (module, f"{prefix}{name}"):
-            yield each
-            yield from classes_in(each, module, f"{each.__qualname__}.")
-
-
-def storable_classes() -> list[type]:
-    return [
-        kind
-        for module in own_modules()
-        for kind in classes_in(module, module.__name__)
-        if issubclass(kind, STORABLE + STANDARD) or dataclasses.is_dataclass(kind) or hasattr(kind, "model_fields")
-    ]
 
 
 def public_functions() -> list[object]:
@@ -104,9 +69,7 @@ def test_each_row_leads_to_a_module_or_a_class_of_its_own():
     places = {each.__name__ for each in own_modules()} | {"zactor.launchers.backup.sftp"}
     places |= {f"{kind.__module__}.{kind.__qualname__}" for kind in storable_classes()}
 
-    assert set(PRESENT_PATHS.values()) - places == set(), (
-        "edit these rows in zactor/stored_names/table.py"
-    )
+    assert set(PRESENT_PATHS.values()) - places == set(), "edit these rows in zactor/stored_names/table.py"
     assert len(STORED_PATHS) == len(PRESENT_PATHS), "two rows lead to one place: give rows to the classes instead"
 
 

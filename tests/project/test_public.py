@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.pages import PAGES
+from tests.support.own_classes import storable_classes
 from zactor.cli.api import PUBLIC_MODULES as PUBLIC
 
 ROOT = Path(__file__).parents[2]
@@ -47,6 +48,16 @@ def test_pages_examples_and_new_projects_import_only_public_names():
     texts["zactor new"] = "\n".join(each for each in templates if isinstance(each, str))
 
     assert {name: found for name, text in texts.items() if (found := private_imports(text))} == {}
+
+
+def test_each_error_that_the_manual_names_is_public():
+    pages = [ROOT / "README.md", *PAGES, *ROOT.glob("nodes/**/README.md"), *ROOT.glob("zactor/docs/api/*.md")]
+    named = {name for page in pages for name in re.findall(r"`(\w+)[`:(]", page.read_text())}
+    public = {name for module in PUBLIC for name in importlib.import_module(module).__all__}
+    errors = {kind.__name__ for kind in storable_classes() if issubclass(kind, Exception)}
+
+    assert "NoLease" in errors & named
+    assert (errors & named) - public == set()
 
 
 @pytest.mark.parametrize("name", PUBLIC)
