@@ -177,7 +177,7 @@ class Numbering(Protocol):
         zactor calls this method at every replica before the first entry, and again after each `restore`. So your
         methods `snapshot` and `digest` need not include the origin.
 
-        zactor never calls this method in a group that has no origin: see `zactor help older-versions`.
+        zactor never calls this method in a group that has no origin: see `zactor help upgrading`.
         """
         ...
 
