@@ -234,11 +234,9 @@ def got(kernel: Kernel, name: str = "keeper") -> list[Any]:
     return list(actor.got)
 
 
-def pair(placement: str = "remote", *, is_old: bool = False) -> tuple[Virtual, Kernel, Kernel, Any]:
+def pair(placement: str = "remote") -> tuple[Virtual, Kernel, Kernel, Any]:
     """Return a world with the camera in `front`, the keeper there or in `back`, and an actor to ask with."""
     virtual, front, back = front_and_back(placement)
-    if is_old:
-        back.peers.us.protocols = (3, 5)
     front.life.add("camera", Camera)
     back.life.add("keeper", Keeper)
     virtual.start()

@@ -734,8 +734,7 @@ def test_a_hello_of_an_older_session_is_greeted_back_but_a_client_is_welcomed(pr
 
 
 @pytest.mark.parametrize("is_over", [False, True])
-def test_a_closed_link_forgets_its_protocol_and_takes_letters_only_if_it_may_open_again(link, is_over) -> None:
-    link.protocol = 5
+def test_a_closed_link_takes_letters_only_if_it_may_open_again(link, is_over) -> None:
     link.close("it stops", is_over=is_over)
     link.answer("$reply", "s", (1, 0, 0, 0), None, (bytes(9 << 20),))
     post_note(link, 1)

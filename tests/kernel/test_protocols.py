@@ -52,13 +52,14 @@ def test_two_versions_speak_the_highest_that_both_know(
     assert front.peers.rejections == back.peers.rejections == {}
 
 
-@pytest.mark.parametrize(("near", "far"), [((3, 4), (2, 2)), ((2, 2), (3, 4))])
-def test_versions_that_know_no_common_one_say_so(near: tuple[int, int], far: tuple[int, int]) -> None:
+@pytest.mark.parametrize(
+    ("near", "far", "advice"),
+    [((8, 9), (6, 7), "speaks versions 8 to 9: upgrade zactor in the process"), ((3, 5), (6, 7), "or stop everything")],
+)
+def test_versions_that_know_no_common_one_say_so(near: tuple[int, int], far: tuple[int, int], advice: str) -> None:
     ask, _, _ = greeted(near, far)
 
-    with pytest.raises(
-        ConnectionLost, match=r"speaks versions \d to \d of zactor's protocol, .*: upgrade zactor in the process"
-    ):
+    with pytest.raises(ConnectionLost, match=advice):
         ask()
 
 
@@ -69,11 +70,11 @@ def test_processes_are_replaced_one_by_one_by_those_of_a_later_version_and_back(
     virtual.start()
     virtual.run()
     for process, protocols in (
-        ("back", (2, 3)),
-        ("front", (2, 3)),
-        ("back", (3, 4)),
-        ("back", (2, 3)),
-        ("front", (2, 2)),
+        ("back", (7, 8)),
+        ("front", (7, 8)),
+        ("back", (8, 9)),
+        ("back", (7, 8)),
+        ("front", (7, 7)),
     ):
         virtual.kill(process)
         kernel = virtual.restart(process)
@@ -85,4 +86,4 @@ def test_processes_are_replaced_one_by_one_by_those_of_a_later_version_and_back(
         outside = virtual.outside("front")
         assert virtual.result(outside.ask(outside.to("greeter"), Greet(name="you"))) == "Hello, you!"
     link: PeerLink = virtual.processes["front"].kernel.peers.links["back"]
-    assert link.protocol == 2
+    assert link.protocol == 7

@@ -77,7 +77,7 @@ def totals(kernel: Kernel) -> dict[str, int]:
 def test_a_program_greets_without_the_key_of_the_run_and_is_not_told_it() -> None:
     _, _, program = joined(Rights("report"))
 
-    assert program.letters() == [("$welcome", 0, ["", 1, PROTOCOL_VERSION, False])]
+    assert program.letters() == [("$welcome", 0, ["", 1, PROTOCOL_VERSION, True])]
 
 
 @pytest.mark.parametrize(

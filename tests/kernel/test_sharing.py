@@ -631,19 +631,13 @@ def test_a_descriptor_that_gets_lost_later_is_an_error_and_the_next_session_take
     assert [world.ask("keeper", filled(number)) for number in range(3)] == [digest(filled(n)) for n in range(3)]
 
 
-@pytest.mark.parametrize(
-    ("client", "is_shared"), [("plain", True), ("with a key", False), ("older", False), ("far", False)]
-)
-def test_a_client_with_a_key_and_an_older_one_get_no_block(
-    client: str, is_shared: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize(("client", "is_shared"), [("plain", True), ("with a key", False), ("far", False)])
+def test_a_client_with_a_key_gets_no_block(client: str, is_shared: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Rights, "objection", lambda *_values: "")
     world = World()
     kernel = world.virtual.add("@client")
     memory = Memory(kernel)
     memory.remembers = True
-    if client == "older":
-        kernel.peers.us.protocols = (3, 5)
     world.memories["keeper"].reaches = lambda _process: client != "far"
     world.virtual.publish()
     outside: Any = world.virtual.outside("@client")

@@ -8,12 +8,9 @@ import msgspec
 import pytest
 
 from tests.launchers.story import instance, topology
-from zactor.cli.apply import request_for
 from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
-from zactor.launchers.state.memory import Consent
-from zactor.live.process import encode_line
 from zactor.message import CLIENT_NUMBER
 from zactor.topology.model import Host, Instance, NodeSpec, Process, Restart, Topology
 
@@ -207,12 +204,6 @@ def test_a_link_follows_only_if_the_code_that_runs_lets_it() -> None:
     ]
     assert said(linked("b/0"), linked("b/1", follows=("to",))) == ["~ a: links.to b/0 -> b/1"]
     assert said(linked("b/0"), linked("b/0", follows=("to",))) == ["~ a: its process loads the new code of a"]
-
-
-def test_a_plain_up_sends_only_the_fields_that_an_older_launcher_knows() -> None:
-    sent = msgspec.json.decode(encode_line(request_for(topology(instance("a")), True, 1.0, Consent())))
-
-    assert sent.keys() == {"type", "topology", "only_show", "timeout_s"}
 
 
 def test_a_node_restarts_to_begin_its_list_of_purges() -> None:

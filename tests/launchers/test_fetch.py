@@ -125,15 +125,14 @@ def test_what_is_no_file_of_a_run_is_refused(tmp_path: Path, part: FilePart) -> 
         _keep(tmp_path / part.name, part, b"1")
 
 
-@pytest.mark.parametrize("with_vitals", [True, False])
-def test_only_a_requester_that_knows_vital_signs_gets_them(tmp_path: Path, with_vitals: bool) -> None:
+def test_a_host_sends_the_vital_signs(tmp_path: Path) -> None:
     there, _ = a_host(tmp_path)
     (there / "kv.0.vitals").write_bytes(b"samples")
     out = io.BytesIO()
 
-    answer(there.parent.parent, msgspec.json.encode(FetchRequest(RUN, {}, with_vitals=with_vitals)), out)
+    answer(there.parent.parent, msgspec.json.encode(FetchRequest(RUN, {})), out)
 
-    assert out.getvalue().endswith(b"samples") == with_vitals
+    assert out.getvalue().endswith(b"samples")
 
 
 def test_a_run_is_a_name_and_no_path(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ from zactor.home.folders import (
 )
 from zactor.home.locks import FileLock, content_if_held
 from zactor.live.book import Book
-from zactor.live.statenote import read_note
+from zactor.live.statenote import prepare_folder
 from zactor.storage.atomic import write_whole
 from zactor.storage.statefolder import STATE_FORMAT, STATE_NOTE, StateNote
 
@@ -167,33 +167,27 @@ def test_a_state_that_only_some_hosts_have_restored_is_not_used(homes: Homes) ->
 
 
 # --- ids and keys
-def test_a_stored_id_goes_before_a_given_one_and_survives_the_bar(homes: Homes) -> None:
+def name_format(home: Home) -> None:
+    """Give the file of the id its second line, and the folder with the note that this line refers to."""
+    cluster = home.cluster()
+    prepare_folder(home.state / FIRST_FOLDER, FIRST_FOLDER, "@format", cluster)
+    (home.state / CLUSTER).write_text(f"{cluster}\nformat {STATE_FORMAT}")
+
+
+def test_a_stored_id_goes_before_a_given_one_also_in_a_file_that_names_the_format(homes: Homes) -> None:
     home = homes()
     assert home.cluster("a" * 16) == "a" * 16
 
-    home.bar_older_versions()
+    name_format(home)
 
     assert home.cluster("b" * 16) == "a" * 16
     assert (home.state / CLUSTER).read_text() == f"{'a' * 16}\nformat {STATE_FORMAT}"
 
 
-@pytest.mark.parametrize("lost", [CLUSTER, f"{FIRST_FOLDER}/{STATE_NOTE}"])
-def test_the_bar_against_older_versions_is_completed_whichever_half_is_missing(homes: Homes, lost: str) -> None:
-    home = homes()
-    cluster = home.cluster()
-    home.bar_older_versions()
-    (home.state / lost).unlink()
-
-    home.bar_older_versions()
-
-    assert (home.state / CLUSTER).read_text() == f"{cluster}\nformat {STATE_FORMAT}"
-    assert read_note(home.state / FIRST_FOLDER).format == STATE_FORMAT
-
-
 def test_a_state_that_a_later_version_has_barred_is_refused(homes: Homes) -> None:
     home = homes()
     cluster = home.cluster()
-    home.bar_older_versions()
+    name_format(home)
     later = StateNote(STATE_FORMAT + 1, FIRST_FOLDER, "@format", cluster)
     (home.state / FIRST_FOLDER / STATE_NOTE).write_bytes(msgspec.json.encode(later))
 

@@ -22,8 +22,9 @@ from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentEvent,
 from zactor.live.process import Assignment
 from zactor.topology.model import Host, Instance
 from zactor.values.words import encode
+from zactor.version import VERSION
 
-GREET, MET = AgentHello(PROTOCOL, "t"), AgentWelcome(PROTOCOL, "1", "0", 0)
+GREET, MET = AgentHello(PROTOCOL, "t"), AgentWelcome(PROTOCOL, "1", VERSION, 0)
 
 
 def assigned(folder: Path, node: Instance) -> Assignment:

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 
 import pytest
 import typer
 
 from tests.launchers.keeping import PATIENCE_S, Operator, story
-from tests.launchers.test_state_shards import add, carts, node, restored, saved
+from tests.launchers.test_state_shards import add, carts, restored, saved
 from zactor.cli.commands.save import save
 from zactor.home.folders import Late
 from zactor.launchers.backup import coordinator
-from zactor.launchers.backup.archive import read_save
 from zactor.launchers.backup.minorities import needed
 from zactor.live.process import NodeProcess
 from zactor.topology.read import read
@@ -93,17 +91,3 @@ def test_only_a_minority_of_a_group_with_majorities_is_spared(tmp_path, keys: st
 
     assert needed(topology, names[:spared]) == []
     assert needed(topology, names[: spared + 1]) == names[: spared + 1]
-
-
-@story
-async def test_new_records_bar_older_versions_from_the_state_and_its_saves(operator: Operator) -> None:
-    state = operator.home.state
-    plain = {"0-files": "Filer"}
-    for nodes, number in ((plain, 1), (plain | {"ledger": node("Ledger")}, 2)):
-        await operator.up(nodes)
-        await operator.add("0-files")
-        head, _ = read_save(await saved(operator, nodes))
-
-        assert head.format == number
-        assert len((state / "@cluster").read_text().splitlines()) == number
-        assert json.loads(min(state.rglob("@node.json")).read_text())["format"] == number

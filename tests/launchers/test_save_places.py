@@ -322,7 +322,7 @@ def test_a_target_that_is_full_or_loses_bytes_fails_the_save_without_its_secret(
 
 def test_an_upload_is_not_committed_if_the_save_fails(monkeypatch) -> None:
     def files(_self: object):
-        yield "a/file", iter([b"1" * 5000])  # a host of the version before sends no size
+        yield "a/file", SizedPieces(5000, iter([b"1" * 5000]))
         raise UserError("host a: gone")
 
     monkeypatch.setattr(transfer.LocalState, "files", files)
@@ -483,12 +483,9 @@ def test_the_parts_follow_the_size_of_the_state(monkeypatch) -> None:
     assert 1 < len(sizes) <= 3
 
 
-@pytest.mark.parametrize(
-    ("with_total", "size"), [(True, 3 + 2 * transfer.FILE_OVERHEAD), (False, transfer.UNKNOWN_SIZE)]
-)
-def test_a_host_tells_the_size_of_its_state_unless_it_is_of_0_4(with_total, size) -> None:
+def test_a_host_tells_the_size_of_its_state() -> None:
     home = home_with(Path("host"), {"a/file": b"123", "a/empty": b""})
-    request = transfer.TransferRequest(with_sizes=True, with_total=with_total)
+    request = transfer.TransferRequest(with_sizes=True, with_total=True)
     asked = io.BytesIO()
     answer = io.BytesIO()
     transfer.Frames(answer, asked).say(transfer.msgspec.json.encode(request))
@@ -496,7 +493,7 @@ def test_a_host_tells_the_size_of_its_state_unless_it_is_of_0_4(with_total, size
     remote = transfer.RemoteState("a", [], request)
     remote._frames = transfer.Frames(io.BytesIO(answer.getvalue()), asked)
 
-    assert remote.expected_size() == size
+    assert remote.expected_size() == 3 + 2 * transfer.FILE_OVERHEAD
     assert {path: b"".join(pieces) for path, pieces in remote.files()} == {"a/file": b"123", "a/empty": b""}
 
 

@@ -27,6 +27,7 @@ from zactor.live.book import Book
 from zactor.live.process import encode_line
 from zactor.system.sockets import reachable
 from zactor.topology.model import Restart, Topology
+from zactor.version import VERSION
 
 pytestmark = pytest.mark.costly
 
@@ -282,7 +283,7 @@ async def test_each_process_of_a_host_keeps_two_ports_of_its_own(tmp_path: Path)
 def test_a_takeover_has_an_epoch_above_all_and_the_newest_book_of_a_host_that_runs() -> None:
     def met(take: int, version: int, code: int | None) -> AgentWelcome:
         processes = {"p": ProcessRecord("r", 1, code=code)}
-        return AgentWelcome(PROTOCOL, "", "", 0, take=take, book=Book(version, "r", {}, {}), processes=processes)
+        return AgentWelcome(PROTOCOL, "", VERSION, 0, take=take, book=Book(version, "r", {}, {}), processes=processes)
 
     found = HostSurvey({"a": met(1, 5, None), "b": met(7, 6, None), "c": met(2, 9, 0)}, {})
 

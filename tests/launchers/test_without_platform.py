@@ -57,7 +57,6 @@ def test_a_plain_save_is_given_back_unchanged(home: Home, tmp_path: Path) -> Non
         contents = {path: b"".join(read()) for path, read in given.files()}
 
     assert contents["docs/page"] == b"text"
-    assert not given.is_dealt
 
 
 def test_a_survey_does_not_leave_out_durable_states(home: Home) -> None:

@@ -34,7 +34,7 @@ from zactor.kernel.queries.describing import Describe, Encoded, Question, Show, 
 from zactor.kernel.queries.descriptions import KindDescription, MessageDescription, ShownAnswer, built, shown
 from zactor.message import Message, Opaque, decoder
 from zactor.plugins import registry
-from zactor.plugins.apart import ForeignCode, apart, only_shipped, quietly
+from zactor.plugins.apart import ForeignCode, apart, only_shipped
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance
 from zactor.units import format_duration
@@ -60,10 +60,6 @@ class FoundMessage(NamedTuple):
     kind: KindDescription
 
 
-class TooOld(Exception):
-    """The process has a zactor that does not describe messages."""
-
-
 class NodeAsker:
     """Sends messages to a node or entity of a running topology. Raises `UserError`.
 
@@ -86,7 +82,6 @@ class NodeAsker:
         self._classes: dict[str, type[Actor]] = {}  # the kinds that are imported here
         self._is_send = False
         self._began_s = time.monotonic()
-        self._can_describe: set[str] = set()  # the processes that are new enough for `Describe`
 
     async def messages(self) -> dict[str, MessageDescription]:
         """Return all messages that the node handles or forwards."""
@@ -239,11 +234,7 @@ class NodeAsker:
                 first.kind
             ):  # else only its kept code has the file
                 raise
-            try:
-                return await self._answer(instances, Describe(node=""))
-            except TooOld:
-                with quietly():
-                    self._classes[first.kind] = self._kind_of(first.name)
+            return await self._answer(instances, Describe(node=""))
         return Describe(node=first.name).answered(self._classes[first.kind])
 
     async def _answer(self, instances: list[Instance], query: Message[A], *, may_fail: bool = True) -> A:
@@ -254,9 +245,6 @@ class NodeAsker:
         is_direct = may_fail and instances is self._own
         try:
             return await self._first_answer(instances, query)
-        except TooOld:
-            if isinstance(query, Describe):
-                raise
         except AskTimeout:
             if is_direct:
                 limit = format_duration(int(self._timeout_s * 1e9))
@@ -284,7 +272,7 @@ class NodeAsker:
                 try:
                     answer: A = await next_done
                     return answer
-                except (Failure, TooOld) as failure:
+                except Failure as failure:
                     if type(failure) is Refused:
                         raise
                     problem = failure
@@ -303,11 +291,6 @@ class NodeAsker:
             return (deadline_ns - client.now_ns()) / 1e9
 
         async def attempt() -> Any:
-            if process not in self._can_describe:
-                about = await client.inspect(process, left_s())
-                if about.get("version", "0.1.").startswith("0.1."):
-                    raise TooOld
-                self._can_describe.add(process)
             return await client._ask_kernel(process, msgspec.structs.replace(query, node=node), left_s())
 
         def is_repeated(error: BaseException) -> bool:

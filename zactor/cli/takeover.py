@@ -16,7 +16,7 @@ from zactor.home.runfiles import RunFiles
 from zactor.launchers.backup.minorities import needed
 from zactor.launchers.changes import NodeChange, differences
 from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
-from zactor.launchers.remote.engine import Hosts, HostSurvey, check_free, survey
+from zactor.launchers.remote.engine import Hosts, HostSurvey, check_free, check_versions, survey
 from zactor.topology.model import Topology
 from zactor.topology.placement import staying
 
@@ -44,6 +44,7 @@ def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Orpha
         if may_start:
             return None
         raise UserError(f"{wanted.name} is not running on any reachable host; start it with {command_name()} up")
+    check_versions(found.met)
     running = _moved(msgspec.json.decode(newest.topology, type=Topology), wanted)
     running = _renumbered(running, wanted, found)
     return OrphanedRun(newest.book.run, running, differences(running, staying(wanted, running), {}))
@@ -61,12 +62,10 @@ def _renumbered(running: Topology, wanted: Topology, found: HostSurvey) -> Topol
     The former addresses may lead nowhere, or to other hosts. The processes that listen at them are restarted.
     """
     hosts = dict(running.hosts)
-    homes = {process.name: process.host for process in running.processes}
     for name in hosts.keys() & found.met.keys():
         met = found.met[name]
         new = wanted.hosts[name]
-        served = met.host or next((homes.get(process) for process in met.processes), "")  # an older agent has no name
-        if served == name and new.address != hosts[name].address:
+        if met.host == name and new.address != hosts[name].address:
             say(f"host {name} has moved from {hosts[name].address} to {new.address}, so its processes start again")
             hosts[name] = msgspec.structs.replace(hosts[name], address=new.address, listen=new.listen, ssh=new.ssh)
     return msgspec.structs.replace(running, hosts=hosts)

@@ -61,7 +61,7 @@ class MessageContract(msgspec.Struct, frozen=True):
     "other" the gateway sends `RenderOutput`.
     """
     output_parts: tuple[DeclaredPart, ...] = ()
-    """The declared keys of the output, with the whole output first. Empty if there are none, or before 0.8."""
+    """The declared keys of the output, with the whole output first. Empty if there are none."""
 
     @property
     def definition(self) -> Schema:

@@ -32,10 +32,10 @@ import msgspec
 from zactor.errors import UserError, ZactorError
 from zactor.home.locks import FileLock, content_if_held
 from zactor.home.scratch import remove_abandoned
-from zactor.live.statenote import cluster_of, prepare_folder, read_note
+from zactor.live.statenote import cluster_of, read_note
 from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import make_folders, sync, write_whole
-from zactor.storage.statefolder import REHEARSAL, STATE_FORMAT
+from zactor.storage.statefolder import REHEARSAL
 from zactor.system.files import allocate
 from zactor.system.sockets import trouble_with_sockets
 from zactor.topology.model import Instance, Topology
@@ -71,7 +71,7 @@ FILE_SUFFIXES = (".yaml", ".yml", ".py")
 """The suffixes that tell a topology's file from a topology's name."""
 
 FIRST_FOLDER = ".format"
-"""A folder in the state that holds only a note, and sorts before all nodes. See `Home.bar_older_versions`."""
+"""A folder in the state that holds only a note with the format. The file of the id then has a second line."""
 
 _CLUSTER = re.compile(r"[0-9a-f]{16}")
 
@@ -392,19 +392,6 @@ class Home:
         if format_line:
             read_note(self.state / FIRST_FOLDER)  # raises for the state of a later version
         return known if _CLUSTER.fullmatch(known) else cluster_of(self.state) or ""
-
-    def bar_older_versions(self) -> None:
-        """Make zactor 0.1.0 and 0.2.0 refuse all state here, whichever nodes their topology has. Raises OSError.
-
-        A note in a node's folder is not enough: after a migration, an older version looks for the node in another
-        folder, and starts it empty. But every version reads the id of the topology first. If the file of the id has a
-        second line, an older version takes the id from the first note instead, and stops at the format of that note.
-        """
-        cluster = self.known_cluster()
-        text = f"{cluster}\nformat {STATE_FORMAT}"
-        if cluster and (_cluster_text(self.state) != text or read_note(self.state / FIRST_FOLDER) is None):
-            prepare_folder(self.state / FIRST_FOLDER, FIRST_FOLDER, "@format", cluster)
-            write_whole(self.state / CLUSTER, text.encode())
 
     def has_curve(self) -> bool:
         """Return whether the topology has a CURVE key in this folder."""

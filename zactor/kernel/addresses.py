@@ -99,7 +99,6 @@ class NotYet(Refused):
     """The run of a workflow has no result so far. To handle the ask again does no harm, so the router does that.
 
     The key may have another run by then. So `detail` is a number that marks the run, and the router sends it back.
-    Older processes neither give a mark nor read one.
     """
 
 

@@ -17,7 +17,7 @@ from zactor.launchers.remote.protocol import PROTOCOL
 from zactor.storage.atomic import write_whole
 from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology
-from zactor.version import VERSION
+from zactor.version import VERSION, is_too_old, too_old_text
 
 # The keys of the topology's ConfigMap.
 NAME = "topology.yaml"
@@ -58,6 +58,9 @@ class Speaks(msgspec.Struct, frozen=True):
 
     def misfit(self, running: Speaks) -> str:
         """Return why this version cannot join a running version, or ""."""
+        for each in (self, running):
+            if is_too_old(each.zactor):
+                return too_old_text("a pod", each.zactor, "delete the manifests (volumes stay)")
         if self.hand == running.hand and max(self.link[0], running.link[0]) <= min(self.link[1], running.link[1]):
             return ""
         return (

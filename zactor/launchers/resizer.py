@@ -172,7 +172,7 @@ class Resizer:
         """Tell durable nodes to accept the states that they have, although the states are older or empty."""
         waits = await asyncio.gather(*(self._sent(name, durable_states().adoption()) for name in names))
         for name, wait in zip(names, waits, strict=True):
-            if wait.error is not None and not isinstance(wait.error, Unhandled):  # an older process notices nothing
+            if wait.error is not None:
                 self._note(f"{name}: {wait.error}; if it is degraded, call: {command_name()} state adopt {name}")
 
     def _is_forced(self, going: Collection[str]) -> bool:

@@ -71,8 +71,11 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     import_path: ImportPath | msgspec.UnsetType = msgspec.UNSET
     pulse: str = ""
     """In a pod, the address to which the process sends its pulse: see `zactor.live.pulse`."""
-    account: str = ""
-    """Under `zactor chaos`, the file to which the process writes its troubles: see `zactor.account.files`."""
+    account: str | msgspec.UnsetType = msgspec.UNSET
+    """Under `zactor chaos`, the file to which the process writes its troubles: see `zactor.account.files`.
+
+    Each launcher sets the field, if only to "". Without it, the launcher or the agent is too old.
+    """
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):

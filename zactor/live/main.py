@@ -38,6 +38,7 @@ from zactor.plugins import import_path, kept_imports
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.system.exit_codes import EXIT_ENDED
 from zactor.system.own_process import die_with_parent
+from zactor.version import too_old_text
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
@@ -183,6 +184,8 @@ async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: Nod
     if assignment.import_path:
         import_path.use(assignment.import_path, filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep)))
     try:
+        if assignment.account is msgspec.UNSET:
+            raise UserError(too_old_text("the launcher, or the agent of this host,"))
         _use_code(assignment.code or CodePlace(), folder)
         host = NodeProcess(assignment, pipes.report)
         endpoint = host.bind()

@@ -73,7 +73,7 @@ def _new_code(topology: Topology, names: Collection[str]) -> NewCode:
 
 
 def running_interfaces(topology: Topology, survey: CodeSurvey) -> dict[str, KindInterface]:
-    """Return the interfaces of the running instances. A process before zactor 0.3 reports no interfaces."""
+    """Return the interfaces of the running instances."""
     found = {}
     for process in topology.processes:
         reported = survey.reports.get(process.name, {}).get("interfaces", {})

@@ -79,8 +79,8 @@ def changed_processes(survey: CodeSurvey, topology: Topology) -> dict[str, list[
     by_modules: dict[str, dict[str, int]] = {}
     for process in topology.processes:
         report = survey.reports.get(process.name, {})
-        # An older process names no files, and a host has its installed packages in another place.
-        if report.get("code") and (process.host or "files" not in report):
+        # A host has its installed packages in another place.
+        if report.get("code") and process.host:
             by_modules[process.name] = report["code"]
     if by_modules:
         for name, files in apart(_changed_modules, topology, by_modules).items():

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
-from nodes.paxos.decree import Accept, Accepted, Prepare, WhatAccepted
 from nodes.paxos.lesson.actors import LessonAcceptor, LessonLearner, LessonProposer
 from nodes.paxos.lesson.messages import Propose, WhatChosen
 from zactor.errors import Refused
-from zactor.kernel.formats.layouts import layout_of
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly
@@ -113,10 +110,3 @@ def test_a_learner_learns_when_it_starts_before_the_acceptors(lesson: Simulated,
     lesson.run(7.0)
 
     assert lesson.ask("learner", WhatChosen()) == "tea"
-
-
-@pytest.mark.parametrize("kind", [Prepare, Accept, Accepted, WhatAccepted])
-def test_a_replay_knows_the_messages_that_named_no_quorums(kind: type) -> None:
-    fields = [(each.name, each.type) for each in msgspec.structs.fields(kind) if each.name != "quorums"]
-
-    assert layout_of(msgspec.defstruct(kind.__name__, fields, array_like=True)).mark == kind._former_mark

@@ -35,4 +35,4 @@ def test_rows_are_dealt_for_other_shards_or_processes(tmp_path, monkeypatch, kin
 
     save = dealing.DealtSave(tmp_path, head, files, wanted, {})
 
-    assert (save.is_dealt, len(list(save.files()))) == (is_dealt, 1 if is_dealt else 2)
+    assert len(list(save.files())) == (1 if is_dealt else 2)

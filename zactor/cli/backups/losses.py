@@ -55,7 +55,7 @@ def say_origin(head: SaveHead, name: str, cluster: str) -> bool:
 
 
 def doubt_of_older_save(head: SaveHead, saved: StateSurvey, wanted: Topology | None) -> str:
-    """Return a warning if a save up to 0.4.0 may have failed, and else "". Such a save only lists its nodes."""
+    """Return a warning if a save whose head has no `faults` may have failed, and else ""."""
     may_store = [name for name, kind in head.nodes.items() if not kind.startswith("gateway.")]
     absent = [name for name in may_store if name not in saved.plain and name not in saved.durable]
     absent = absent if wanted is None else needed(wanted, absent)

@@ -99,8 +99,6 @@ def _replace(places: dict[str, ReplaceableState], given: GivenSave, wanted: Topo
         place.done()
     make_folder(home.folder)
     write_memory(home, memory)
-    if given.is_dealt:
-        home.bar_older_versions()
 
 
 def _warn_of_later_consents(store: ReleaseStore, head: SaveHead) -> None:

@@ -283,20 +283,6 @@ class _KeyStore(NamedTuple):
             client_keys.write(self.home, request.applied(client_keys.read(self.home)))
         else:
             ask_launcher(self.home, request)
-            if isinstance(request, Admit) and request.rights.granted != request.rights.may:
-                self._check_newer_rights(request.rights)
-
-    def _check_newer_rights(self, wanted: Rights) -> None:
-        """Revoke a new client key and raise `UserError`, if an older launcher has stored it without a newer right."""
-        stored = [each for each in client_keys.read(self.home).values() if each.name == wanted.name]
-        if stored and wanted not in stored:
-            if any(each.granted for each in stored):
-                ask_launcher(self.home, RevokeRequest(wanted.name))
-            hint = "To start a new launcher, run `zactor down` and then `zactor up`"
-            raise UserError(
-                f"cannot create the key: the launcher (the supervising process) of {self.home.name} runs a version of "
-                f"zactor that is too old for the permission {wanted.granted[-1]}. {hint}"
-            )
 
 
 def _find(topology: str | None, folder: Path | None) -> _KeyStore:

@@ -18,7 +18,7 @@ from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.changes import NodeChange, new
-from zactor.launchers.control import ChangePlan, Nodes
+from zactor.launchers.control import Apply, ChangePlan, Nodes
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.commandline import hide_overrides
@@ -167,7 +167,7 @@ def _carry_out(
 
     reloads = up.reloads
     note = up.note
-    request = apply.request_for(up.topology, False, command.timeout_s, consent)
+    request = Apply(up.topology, False, command.timeout_s, consent)
     outcome = apply.ask_launcher_of(home, lock, request, on_plan, after=[each.node for each in reloads])
     if planned and (reloads or note):  # the processes that have just restarted already run the new code
         reloads, note = new_code(survey_code(home), up.topology)

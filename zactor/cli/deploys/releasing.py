@@ -41,7 +41,7 @@ class ReleaseCommand:
 
     @property
     def has_releases(self) -> bool:
-        """Whether the launcher keeps code. It does not inline, in pods, or with an older zactor."""
+        """Whether the launcher keeps code. It does not inline, or in pods."""
         running = self.running()
         return running is not None and keeps_code(running) and not self.lock.is_hand
 
@@ -49,8 +49,7 @@ class ReleaseCommand:
     def alone(self, *, is_dry: bool = False) -> Iterator[None]:
         """Wait until other commands, and the launcher's work for them, have ended. Hold them off during the block."""
         if self.running() is None:
-            with contextlib.suppress(UserError):  # an older launcher
-                self._wait_for_launcher()
+            self._wait_for_launcher()
         with contextlib.ExitStack() as stack:
             if self.has_releases and not is_dry:
                 if_late(f"nothing was changed, since another command is still changing {self.home.name}")

@@ -34,7 +34,7 @@ def check_field_names(fields: Collection[str]) -> None:
 def with_advice_on_consent(refusal: str, home: Home | None) -> str:
     """Add a way on to the refusal of a stored field, if no release tells whether a return has dropped that field.
 
-    A save of 0.4.0 has no consents, nor has a state folder that was copied.
+    A save may lack the consents, and a state folder that was copied has none.
     """
     lost = lost_field_in(refusal)
     if not lost or (home is not None and any(each.outcome == DONE for each in ReleaseStore(home, say).releases())):

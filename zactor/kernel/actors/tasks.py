@@ -104,7 +104,7 @@ def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
         _disk_failed(kernel, cell, wait.error, _CALLS.get(type(wait.operation), "on_disk_failed"))
     elif wait.target is not None and not wait.awaited and isinstance(wait.error, Refused):
         fields = {"error": str(wait.error), "by": wait.target.name, "message_id": format_id(wait.id)}
-        kernel.world.log("info", cell.name, "refused", fields)  # not through the tap: older recordings lack it
+        kernel.world.log("info", cell.name, "refused", fields)  # no output of the actor, so not through the tap
 
 
 def _notify(kernel: Kernel, cell: Cell, wait: Wait, notify: Callable[[Wait], None]) -> None:

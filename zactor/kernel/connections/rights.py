@@ -80,13 +80,13 @@ class Rights(msgspec.Struct, frozen=True):
     may: tuple[Right, ...] = RIGHTS
     nodes: tuple[str, ...] = ("*",)
     may_erase: bool = False
-    """The right `erase`. In `may` it would keep zactor 0.2.0 from reading the address book."""
+    """The right `erase`."""
     may_query: bool = False
-    """The right `query`, which stands apart for the same reason."""
+    """The right `query`."""
     may_work: bool = False
     """The right `work`: a program may be a worker of a balancer, and so reads the requests of others."""
     may_read: bool = False
-    """The right `read`. Such a key has no other right, so zactor 0.5.0 and before take it for a revoked key."""
+    """The right `read`. Such a key has no other right."""
 
     @property
     def granted(self) -> tuple[Right, ...]:

@@ -48,8 +48,7 @@ class BusyPeers:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self.readers: dict[str, bool] = {}
-        """Whether each process knows signs, by the last greeting. An earlier release would refuse a sign."""
+        self.readers: set[str] = set()  # the processes that have greeted
         self._signs: dict[str, tuple[int, BusySign]] = {}
 
     def frames(self, because: str, busy_ns: int, *, is_disk: bool = False) -> dict[str, bytes]:
@@ -66,7 +65,7 @@ class BusyPeers:
         return {
             process: greeting(0, BUSY, BusySign(secret, because, keeps_shards=not is_disk and busy_ns < limit_ns))
             for process, limit_ns in patience_ns.items()
-            if self.readers.get(process)
+            if process in self.readers
         }
 
     def take(self, process: str, sign: BusySign) -> None:

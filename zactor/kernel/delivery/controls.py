@@ -3,8 +3,8 @@
 A control letter enters no mailbox. The kernel handles the letter on arrival, between turns, so a full or stuck actor
 cannot delay it. `ControlLetters.handlers` lists all kinds.
 
-To add a kind, send it by `Mailroom.post_control` and give it a row there. A kernel of an older release counts an
-unknown kind as a refused frame. A client with a client key may send only the kinds in `connections/rights.py`.
+To add a kind, send it by `Mailroom.post_control` and give it a row there. A kernel counts a kind that it does
+not know as a refused frame. A client with a client key may send only the kinds in `connections/rights.py`.
 """
 
 from __future__ import annotations

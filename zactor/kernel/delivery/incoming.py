@@ -26,6 +26,7 @@ from zactor.kernel.asking.asks import note_wrong_answer
 from zactor.kernel.cell import MAILBOX_BYTES, SENT_FLAGS, Cell, Mail, RemoteAsk
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.delivery import release_check
 from zactor.kernel.delivery.controls import ControlLetters
 from zactor.kernel.delivery.deferring import DeferredWork
 from zactor.kernel.formats.layouts import MARK
@@ -333,6 +334,8 @@ class IncomingMail:
         """Decode an answer, and settle the ask. Only the process that was asked may answer."""
         wait = self._kernel.pending.get(letter.id)
         if wait is None or wait.target is None or wait.target.peer is not link:
+            if link.is_unchecked and letter.id == release_check.QUESTION_ID:
+                release_check.take_version(self._kernel, link, letter.body)
             return
         kind: Any = wait.message.__class__
         layout = link.layouts.get(name)

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from msgspec import Raw
 
@@ -91,8 +91,8 @@ class Mailroom:
             return None
         if wait and mail.message.__class__ in capacity.QUERIES and capacity.answered_locally(kernel, target, wait):
             return None
-        if getattr(mail.message, "_is_stream", False) and not self._admits_stream(target, mail, wait):
-            return None
+        if getattr(mail.message, "_is_stream", False) and (wait is None or wait.reader is None):
+            self._refuse_stream(mail, wait)
         if cell is None:
             return self._post(target, mail, wait)
         if wait is not None and cell.held:
@@ -112,12 +112,11 @@ class Mailroom:
         self.push(cell, mail)
         return None
 
-    def _admits_stream(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> bool:
-        try:
-            return self._kernel.streams.admits(target, mail, wait)
-        except TypeError as problem:
-            self._note_unsent(mail, wait, problem)
-            raise
+    def _refuse_stream(self, mail: Mail, wait: Wait | None) -> NoReturn:
+        name = mail.message.name if mail.message.__class__ is Opaque else type(mail.message).__name__
+        problem = TypeError(f"{name} is a Stream: read its items with stream(...), since it has no single answer")
+        self._note_unsent(mail, wait, problem)
+        raise problem
 
     def detach(self, mail: Mail, wait: Wait | None) -> None:
         """Copy a mutable message, so that the receiver does not see later changes by the sender."""

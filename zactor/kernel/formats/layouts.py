@@ -6,10 +6,9 @@ field in the middle would silently shift all values. Names in each message would
 So each wire name carries a *mark*, a fingerprint of the names and types of the fields. The whole *layout* travels once
 on each lane. A reader with the same mark decodes as usual. Any other reader matches by name (`matching.py`).
 
-Every release reads the *basic layout* (`Node`), so its form never changes. It has only a name for an enum, a model or a
-class behind a wrapper. For a type with such a part, the layout also has the whole type table (`type_tables.py`), at a
-place that older releases skip, and the mark ends with the table's checksum. An older release then sees an unknown
-mark, compares the basic layouts, and reads the message as ever.
+The *basic layout* (`Node`) is stored, too, so its form never changes. It has only a name for an enum, a model or a
+class behind a wrapper. For a type with such a part, the whole type table (`type_tables.py`) follows, and the mark ends
+with the table's checksum. A stored layout may lack the table: then only the basic layouts are compared.
 
 The layout also says whether the class has `repeated=True`, for a kernel that has to drop the message undecoded.
 """
@@ -144,13 +143,13 @@ def answer_layout(kind: type[Message[object]]) -> Layout | None:
     if _has_fields(_node(kind.answer, ())):
         return layout_of(kind.answer)
     if any(each.fields or each.sort in ("enum", "flag") for each in _users_types(kind.answer)):
-        with contextlib.suppress(TypeError):  # older releases can read no layout for a type without a hash
+        with contextlib.suppress(TypeError):  # a type without a hash has no layout
             return layout_of(kind.answer)
     return None
 
 
 def basic_mark(mark: str) -> str:
-    """Return a mark without the checksum of the type table, as releases up to 0.7.0 have it."""
+    """Return a mark without the checksum of the type table."""
     return mark.partition(_TABLE_SIGN)[0]
 
 

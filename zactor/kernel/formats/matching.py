@@ -8,8 +8,8 @@ comparison, so the check foresees what the reader will refuse.
   refused until the author says: `amount: int = field(was="cents")`, or `was=""` for a new field. A map passes
   if both readings give the same object, as when the old field has the default of the new one.
 
-A class of the basic layout that does not fit refuses all messages, as in every release. Earlier releases did not look
-into other classes, and programs rely on what passed then. So such a class refuses only the values that it concerns.
+A class of the basic layout that does not fit refuses all messages. Any other class refuses only the values that it
+concerns.
 And if it travels as an array, a field may change its name in its place: a named tuple cannot have `was`.
 
 A *mapper* takes a decoded value. It returns arrays as tuples, so that these can be keys. It leaves a value of another

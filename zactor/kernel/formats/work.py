@@ -125,7 +125,7 @@ class ActorWork(msgspec.Struct):
     failed_asks: list[FailedAsk] = []
     laters: int = 0
     open_laters: list[OpenLaters] = []
-    activity: ActorActivity | None = None  # None unless it was asked for, and from an older version
+    activity: ActorActivity | None = None  # None unless it was asked for
     has_own_threads: bool = False  # it does not use the shared threads of its process
 
 

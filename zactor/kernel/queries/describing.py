@@ -4,8 +4,7 @@ A command could import the user's files, but these may be on another host, slow 
 code. So the node's own process converts: `Describe` lists the messages, `Write` encodes a message from arguments, and
 `Show` converts the answer to JSON. The client sends the encoded message as an ordinary `Opaque`.
 
-Gateways have three similar queries: see `zactor.contracts`. The kernel answers at once, and no actor notices. Kernels
-before version 0.2 do not answer.
+Gateways have three similar queries: see `zactor.contracts`. The kernel answers at once, and no actor notices.
 """
 
 from __future__ import annotations

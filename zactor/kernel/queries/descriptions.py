@@ -165,7 +165,7 @@ def built(
 ) -> Message[object]:
     """Make a message from arguments; the last for a field wins. `start` has the other fields. Raises `UserError`.
 
-    With `warn`, the errors that an earlier zactor has overlooked are only warnings.
+    With `warn`, the errors that `values/converting.py` tolerates are only warnings.
     """
     known = _fields(message)
     written: dict[str, object] = {}

@@ -45,10 +45,6 @@ class GivenSave(Protocol):
     saved: StateSurvey
     notes: list[str]
 
-    @property
-    def is_dealt(self) -> bool:
-        """Whether the saved rows are distributed over other shards or processes, so that a node gets other files."""
-
     def dealt(self, home: Home, /) -> AbstractContextManager[None]:
         """Prepare the files that the nodes get from the save, for a `with` block. Raises `UserError` and OSError."""
 
@@ -167,8 +163,6 @@ def memory_of(head: SaveHead, saved: StateSurvey, wanted: Topology) -> StateMemo
 
 class _UnchangedSave:
     """The `GivenSave` of a topology without keys or copies."""
-
-    is_dealt = False
 
     def __init__(self, folder: Path, head: SaveHead, files: list[SavedFile]) -> None:
         self._folder = folder

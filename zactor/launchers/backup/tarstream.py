@@ -9,10 +9,8 @@ Memory is bounded by one piece of a file, and one line for each file.
 from __future__ import annotations
 
 import tarfile
-import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import IO
 
@@ -23,13 +21,12 @@ from zactor.launchers.backup.archive import (
     SavedFile,
     SaveHead,
     SaveTrailer,
-    head_for,
     leads_outside,
     line_of,
     marked,
     write_all,
 )
-from zactor.live.cow_snapshot import PIECE_SIZE, SizedPieces
+from zactor.live.cow_snapshot import SizedPieces
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
 from zactor.storage.tar_reader import DamagedArchive, TarReader
 from zactor.system.checksum import crc32c
@@ -56,26 +53,16 @@ class TarSaveWriter:
 
     def add(self, path: str, pieces: Iterable[bytes]) -> None:
         """Write a file of the state. Raises OSError, and the errors of `write`."""
-        if not isinstance(pieces, SizedPieces):
-            self._add_unsized(path, pieces)
-            return
+        assert isinstance(pieces, SizedPieces), "a snapshot knows the sizes of its files"
         outlined = self._outline / path
         outlined.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         if outlined.name == STATE_NOTE or (path.startswith(DURABLE) and outlined.name in _LISTS_OF_A_HOME):
             content = b"".join(pieces)
             outlined.write_bytes(content)
             pieces = SizedPieces(len(content), [content])
-            self._head = head_for(self._head, outlined)
         else:
             outlined.touch()
         self._files.append(SavedFile(path, pieces.size, self._add_member(f"{STATE}/{path}", pieces)))
-
-    def _add_unsized(self, path: str, pieces: Iterable[bytes]) -> None:
-        """Add a file whose size is not known yet, as from a host with an older zactor. A tar needs the size first."""
-        with tempfile.SpooledTemporaryFile(PIECE_SIZE) as spool:
-            size = sum(map(spool.write, pieces))
-            spool.seek(0)
-            self.add(path, SizedPieces(size, iter(partial(spool.read, PIECE_SIZE), b"")))
 
     def _add_member(self, name: str, pieces: SizedPieces) -> int:
         """Write a member of the tar, and return the checksum of its content."""

@@ -35,6 +35,7 @@ from zactor.live.stamps import STAMP
 from zactor.storage.setbacks import SETBACK
 from zactor.storage.statefolder import DURABLE, REHEARSAL, durable_folder
 from zactor.topology.model import Topology
+from zactor.version import too_old_text
 
 HAND_S = 5.0
 """Seconds for an agent to end after its order. State is read or replaced only when no process uses the state."""
@@ -46,8 +47,6 @@ SENDS_SIZES = b"it sends sizes"
 FILE_OVERHEAD = 2048
 """Bytes that a file takes in a tar beside its content, with a long name and its line in the list."""
 
-UNKNOWN_SIZE = 160 << 30
-"""The bytes that are expected of a host up to 0.4.0, which does not tell its size."""
 
 _LENGTH = struct.Struct(">I")
 
@@ -55,8 +54,8 @@ _LENGTH = struct.Struct(">I")
 class TransferRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     """The first frame to a host: replace its state, read the snapshot `image` (0: as it is now), or do a `StateJob`.
 
-    `without` are nodes that now run on other hosts, so that their old state on this host is useless. With
-    `with_sizes`, a host that answers `SENDS_SIZES` sends the size of each file as the file's first piece. With
+    `without` are nodes that now run on other hosts, so that their old state on this host is useless. A host that
+    reads answers `SENDS_SIZES`, and sends the size of each file as its first piece; in 0.9.0 only `with_sizes`. With
     `with_total`, the size of its whole state follows on these words.
     """
 
@@ -202,6 +201,12 @@ class RemoteState:
                 self._first = self._frames.hear()
         return self._first
 
+    def _after(self, words: bytes) -> bytes:
+        """Return the rest of the host's first answer. Only a zactor that is too old begins with other words."""
+        if not self._begun().startswith(words):
+            raise UserError(too_old_text(f"host {self._name}"))
+        return self._begun().removeprefix(words)
+
     def _ask(self) -> None:
         self._begun()
         with self._there():
@@ -217,14 +222,14 @@ class RemoteState:
             raise UserError(f"host {self._name}: {self._pipes.failure()}") from None
 
     def expected_size(self) -> int:
-        return int(self._begun().removeprefix(SENDS_SIZES) or UNKNOWN_SIZE)
+        return int(self._after(SENDS_SIZES))
 
     def files(self) -> Files:
-        has_sizes = self._begun().startswith(SENDS_SIZES)
+        self._after(SENDS_SIZES)
         with self._there():
             for path, frames in self._frames.files():
                 pieces = self._pieces(frames)
-                yield path, SizedPieces(int(next(pieces)), pieces) if has_sizes else pieces
+                yield path, SizedPieces(int(next(pieces)), pieces)
 
     def _pieces(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
         with self._there():
@@ -237,11 +242,7 @@ class RemoteState:
 
     def begin_job(self) -> None:
         """Wait until the host has accepted the request's `StateJob`. Raises `UserError` if its zactor is too old."""
-        if self._begun() != TAKES_JOBS:
-            raise UserError(
-                f"host {self._name}: its zactor is too old to move state (the stored data of a node); upgrade zactor "
-                "on that host"
-            )
+        self._after(TAKES_JOBS)
 
     def end_job(self) -> StateJobResult:
         """Tell the host that no more files follow, and wait for the result of the `StateJob`."""
@@ -265,7 +266,7 @@ class Remote:
         self._words = words
 
     def _there(self, job: StateJob) -> RemoteState:
-        # An older zactor knows no jobs. With the number of a snapshot, that version only reads and takes no lock.
+        # With the number of a snapshot, the host does not wait for the end of its agent.
         return RemoteState(self._name, self._words, TransferRequest(image=1, job=job))
 
     def do(self, job: StateJob, files: Files | None = None) -> StateJobResult:
@@ -330,11 +331,11 @@ def _read(home: Home, frames: Frames, task: TransferRequest) -> None:
     try:
         with LocalState(home, task.image) as state:
             total = b" %d" % state.expected_size() if task.with_total else b""
-            frames.say(SENDS_SIZES + total if task.with_sizes else b"")
+            frames.say(SENDS_SIZES + total)
             for path, pieces in state.files():
                 if (path[0] != "@" or path.startswith(f"{DURABLE}/")) and not path.startswith(elsewhere):
                     assert isinstance(pieces, SizedPieces), "a snapshot knows the sizes of its files"
-                    frames.send_file(path, itertools.chain([b"%d" % pieces.size] if task.with_sizes else [], pieces))
+                    frames.send_file(path, itertools.chain([b"%d" % pieces.size], pieces))
             frames.say()
             frames.hear()  # returns when the snapshot is no longer needed
     finally:

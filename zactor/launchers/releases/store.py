@@ -171,7 +171,7 @@ class ReleaseStore:
             self._write(ACCEPTED, KeptTopology(topology=accepted, home=str(self._home.folder)))
 
     def consents(self) -> Consents:
-        """Return the fields that each node may drop. Up to 0.4.0, only the accepted topology had them."""
+        """Return the fields that each node may drop. Without this file, only the accepted topology has them."""
         file = self._folder / CONSENTS
         try:
             return msgspec.json.decode(file.read_bytes(), type=_KeptConsents).dropped_fields

@@ -418,9 +418,9 @@ class AgentConnection:
             await self._next_news()
 
     async def ended(self) -> None:
-        """After an order to end, wait until the agent has ended or does not answer. An older agent only confirms."""
+        """After an order to end, wait until the agent has ended or does not answer."""
         await self.heard()
-        while self.met is not None and self.met.is_whole and not self._has_ended and not self.away:
+        while self.met is not None and not self._has_ended and not self.away:
             await self._next_news()
 
     async def _next_news(self) -> None:

@@ -45,7 +45,7 @@ class FetchRequest(msgspec.Struct, frozen=True):
     known: dict[str, list[str]]
     only_logs: bool = False
     folder: str = ""
-    with_vitals: bool = False  # a requester before 0.9 refuses these files
+    with_vitals: bool = True  # a host of 0.9.0 sends the vital signs only on request
 
 
 class FilePart(msgspec.Struct, frozen=True):
@@ -68,7 +68,7 @@ def answer(folder: Path, request: bytes, out: IO[bytes]) -> None:
         raise UserError(f"{wanted.run!r} is not the name of a run")
     if wanted.folder and wanted.folder == folder_identity(folder / "runs" / wanted.run):
         return
-    for path in sorted(_files(folder / "runs" / wanted.run, wanted.only_logs, wanted.with_vitals)):
+    for path in sorted(_files(folder / "runs" / wanted.run, wanted.only_logs)):
         known = wanted.known.get(path.name, [])
         size = path.stat().st_size
         for index, block in enumerate(_blocks(path)):
@@ -117,7 +117,7 @@ def _fetch_from(words: list[str], run: Path, host: str, known: dict[str, list[st
         return str(problem)
     with contextlib.closing(pipes):
         with contextlib.suppress(BrokenPipeError), pipes.sink:  # the other side says why it has ended
-            request = FetchRequest(run.name, there, only_logs, folder_identity(run), with_vitals=True)
+            request = FetchRequest(run.name, there, only_logs, folder_identity(run))
             pipes.sink.write(msgspec.json.encode(request) + b"\n")
         try:
             for line in pipes.source:
@@ -155,8 +155,8 @@ def _there(name: str, host: str) -> str:
     return name.replace(f"{OWN}.{host}.", f"{OWN}.")
 
 
-def _files(folder: Path, only_logs: bool, with_vitals: bool = True) -> list[Path]:
-    is_wanted = {LOG: True, RECORDING: not only_logs, VITALS: with_vitals and not only_logs}
+def _files(folder: Path, only_logs: bool) -> list[Path]:
+    is_wanted = {LOG: True, RECORDING: not only_logs, VITALS: not only_logs}
     return [path for path in folder.glob("*") if is_wanted.get(path.suffix)]
 
 

@@ -106,9 +106,8 @@ class AgentMemory(msgspec.Struct, omit_defaults=True):
 class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
     """An agent's answer to `AgentHello`, with its identity and its processes. `refused` says why it does not obey.
 
-    `hand` is a random name for each start of the agent. `is_whole` says that the agent gives processes their
-    environment, their data files, and code from outside the topology's folder, and that it sends `ended`. An older
-    agent would silently ignore those parts of an order.
+    `hand` is a random name for each start of the agent. A launcher of 0.9.0 needs `is_whole`, `can_hold` and
+    `can_listen` to be true.
     """
 
     protocol: int
@@ -129,11 +128,9 @@ class AgentWelcome(msgspec.Struct, frozen=True, omit_defaults=True):
     is_whole: bool = False
     memory: AgentMemory = msgspec.field(default_factory=AgentMemory)
     can_hold: bool = False
-    """Whether the agent's processes obey a hold. Older ones would do their work at once."""
     host: str = ""
-    """The host that the last launcher took this folder for, also before a reboot. An older agent does not know it."""
+    """The host that the last launcher took this folder for, also before a reboot."""
     can_listen: bool = False
-    """Whether the agent's processes reach each other at the `listen` of their host."""
 
     @property
     def runs(self) -> bool:

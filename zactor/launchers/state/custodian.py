@@ -43,7 +43,7 @@ from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import Instance, Process, Topology, node_name
 from zactor.topology.resizes import Resize, circles_of, placed, resizes, widened
-from zactor.topology.statekinds import COPIES, state_kind, stored_shards
+from zactor.topology.statekinds import COPIES, state_kind
 
 T = TypeVar("T")
 
@@ -187,14 +187,14 @@ class StateCustodian:
                     is_active = name in active
                     self.memory.records[name] = Record(place, found.folder, found.kind, is_active, not is_active)
         if last is not None and self.memory.records:
-            asked = {name for name, node in wanted.nodes.items() if node.asked}  # an older zactor did not write that
+            asked = {name for name, node in wanted.nodes.items() if node.asked}  # a stored run may lack that
             nodes = {name: replace(node, asked=name in asked) for name, node in last.nodes.items()}
             self.memory.last = circles_of(replace(last, nodes=nodes))
 
     def _note_second_states(self, look: Look) -> None:
         """Add to `memory.records` the state of a durable actor `NODE` that lies in the place of a copy `NODE/N`.
 
-        zactor 0.1.0 knows no copies, and so may have begun such a state next to theirs. With a record of both, the plan
+        A process that knew no copies may have begun such a state next to theirs. With a record of both, the plan
         refuses to start until the operator gives one up by `--discard-state`, unless one is empty.
         """
         records = self.memory.records
@@ -212,8 +212,6 @@ class StateCustodian:
         """
         there = placed(wanted)
         kinds = {name: state_kind(instance) for name, (_, instance) in there.items()}
-        if plan.renames or plan.imports or plan.moves or plan.relocations:
-            _explained(self._home.bar_older_versions)
         await self._discard(plan, there)  # from here on, in the order of the fields of `StatePlan`
         await self._rename(plan.renames, kinds)
         for old, new in plan.imports.items():
@@ -423,9 +421,6 @@ class StateCustodian:
         self.close()  # first, so that `flush` can set a new timer after a failure
         write_memory(self._home, self.memory)
         self._is_new = False
-        here = (record for record in self.memory.records.values() if record.place.host is None)
-        if any(record.is_durable or stored_shards(record.kind) for record in here):
-            self._home.bar_older_versions()
 
     def close(self) -> None:
         """Cancel the pending write of `memory.json`. Call `flush` first to keep the changes."""

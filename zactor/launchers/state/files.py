@@ -39,8 +39,6 @@ LEAVING = "@leaving"
 
 ASIDE = "aside"
 
-MIGRATIONS = ("leave", "rename", "rename_durable", "import")
-"""The jobs that take a state away from where an older zactor would look for it."""
 
 Files = Iterator[tuple[str, Iterable[bytes]]]
 
@@ -133,8 +131,6 @@ class StateFiles:
 
     def do(self, job: StateJob, files: Files | None = None) -> StateJobResult:
         """Do any `StateJob` but `export`, by the method that it names. `files` are for the job `receive`."""
-        if job.do in MIGRATIONS:
-            self._home.bar_older_versions()
         match job:
             case StateJob(do="survey"):
                 return StateJobResult(self.survey())

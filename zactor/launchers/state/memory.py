@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import Home
+from zactor.home.folders import LOCK, Home
 from zactor.storage.atomic import sync, write_whole
 from zactor.storage.statefolder import DURABLE
 from zactor.topology.model import CLOCK, Host, Process, Topology
@@ -126,7 +126,7 @@ def read_memory(home: Home, file: str = MEMORY) -> StateMemory | None:
                 "that wrote the file"
             )
         memory = msgspec.convert(about, StateMemory)
-        # Up to 0.3.0, the clocks of processes got records.
+        # A stored memory may have records of the clocks of processes.
         records = {name: record for name, record in memory.records.items() if not is_process_clock(name)}
         return msgspec.structs.replace(memory, zactor=VERSION, records=records)
     except (FileNotFoundError, NotADirectoryError):
@@ -136,6 +136,16 @@ def read_memory(home: Home, file: str = MEMORY) -> StateMemory | None:
         raise UserError(
             f"{path} (the record of where each node's state is stored) is damaged: {problem}; {hint}"
         ) from None
+
+
+def version_of_launcher(home: Home) -> str:
+    """Return the version of the running launcher, or "" unless it has written the memory since it took its lock."""
+    path = home.folder / MEMORY
+    try:
+        is_own = path.stat().st_mtime_ns > (home.folder / LOCK).stat().st_mtime_ns
+        return str(msgspec.json.decode(path.read_bytes())["zactor"]) if is_own else ""
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError, LookupError, TypeError):
+        return ""
 
 
 def write_memory(home: Home, memory: StateMemory, file: str = MEMORY) -> None:

@@ -103,11 +103,6 @@ class DealtSave:
             if _node_in(file.path) == node:
                 deque(content_of(self._folder, file), 0)
 
-    @property
-    def is_dealt(self) -> bool:
-        """Whether any node gets dealt files instead of its saved files."""
-        return bool(self._dealt)
-
     def _sources(self, node: NodeSpec) -> list[str]:
         """Return the saved folders of a node. A folder that the saved topology lacks counts if it still holds rows."""
         names = [name for name in self.saved.plain if _node_in(name) == node.name]

@@ -17,7 +17,7 @@ class OpenReserve(Message[None], wire=f"{BUILT_IN}OpenReserve", idempotent=True)
 class ShardLeftovers(msgspec.Struct, frozen=True):
     """Counts the unfinished messages and steps of erased entities. `index` is the shard's last committed entry.
 
-    `older_processes` run a version of zactor that cannot purge. `parked` are from the entities to others, and
+    `older_processes` is empty; a client of 0.9.0 needs the field. `parked` are from the entities to others, and
     `parked_for` to the entities.
     """
 

@@ -349,7 +349,7 @@ async def _retry(
         if is_failing and not is_dry:
             found = await client.ask(address, RETRY.message(found.started_ns // 1000), timeout_s)
             if has_kept_pause(found):
-                raise kept_pause(address)
+                raise kept_pause()
     except Refused as problem:
         say(f"{one_line(address)}: {problem}")
         return False
