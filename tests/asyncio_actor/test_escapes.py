@@ -15,7 +15,7 @@ from zactor import Actor, AsyncioActor, method
 from zactor.cli.main import run
 from zactor.sim import programs
 from zactor.sim.determinism import escapes_in
-from zactor.testing import Simulated, SimulationEscape, unexplained
+from zactor.testing import Simulated, SimulationEscape, library_setting, unexplained
 
 LIBRARY = """\
 import asyncio, concurrent.futures, importlib.resources, logging, os, pathlib, shutil, socket, sqlite3, subprocess
@@ -67,6 +67,7 @@ def install(tmp_path, monkeypatch):
     (folder / "words.txt").write_text("tea")
     monkeypatch.syspath_prepend(folder.parent)
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(library_setting, "temporary_folders", list)
     monkeypatch.setattr(programs, "SPIN_S", 0.2)
     monkeypatch.setattr(programs, "SPIN_AGAIN_S", 0.2)
 
@@ -88,7 +89,7 @@ def escape_of_work():
 @pytest.mark.parametrize(
     ("line", "what"),
     [
-        ("socket.socket()", "an object of socket.socket"),
+        ("socket.socket()", "a socket"),
         ("socket.getaddrinfo('localhost', 80)", "the real name server"),
         ("gethostbyname('localhost')", "the real name server"),
         ("await asyncio.get_running_loop().run_in_executor(None, gethostbyname, 'localhost')", "the real name server"),
@@ -98,7 +99,7 @@ def escape_of_work():
         ("os.listdir('.')", "the file '.'"),
         ("open(os.path.join(__path__[0], 'words.txt'), 'w')", "the file '/"),
         ("open(os.path.join(__path__[0], '../../made'))", "the file '/"),
-        ("sqlite3.connect('made')", "the file 'made'"),
+        ("sqlite3.connect('made')", "the database 'made'"),
         ("threading.Thread(target=os.mkdir, args=['made']).start()", "a thread"),
         ("concurrent.futures.ThreadPoolExecutor().submit(os.mkdir, 'made').result()", "a thread"),
         ("subprocess.run(['touch', 'made'])", "another process"),
@@ -215,8 +216,9 @@ def test_a_seed_has_one_error_for_all_replicas_and_its_replay_reaches_nothing(in
     assert re.findall(r"\w+: \S+:\d+ uses the file", capsys.readouterr().out) == [
         f"escape: {tmp_path}/site-packages/leaky/__init__.py:7 uses the file"
     ]
-    for number in range(3):
-        assert run(["replay", f"peer/{number}", "-r", ".zactor/app/sim/seed-1"]) == 0
+    codes = {run(["replay", f"peer/{number}", "-r", ".zactor/app/sim/seed-1"]) for number in range(3)}
+    assert codes == {0, 1}, "the run has ended before some replicas came to that line"
+    assert "leaky/__init__.py:7 uses the file" in capsys.readouterr().err
     assert not (tmp_path / "made").exists()
 
 

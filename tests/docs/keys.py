@@ -211,6 +211,11 @@ KEYS: dict[str, dict[str, Key]] = {
             "Modules and packages that are [checkouts of libraries](simulation-rules.md#a-checkout-of-a-library), and "
             "get virtual clocks and random numbers.",
         ),
+        "real_folders": Key(
+            "real_folders: [scratch]",
+            "Folders whose [real files](simulation-rules.md#the-real-world) the actors may read and change. A relative "
+            "path begins in the folder of the topology.",
+        ),
         "unexplained": Key(
             "unexplained: fail",
             "Whether an [unexplained trouble](simulation-rules.md#unexplained-troubles) fails its seed, or is only "

@@ -207,7 +207,9 @@ def test_after_any_trouble_that_a_seed_draws_it_works(simulated: Simulated) -> N
 def test_whoever_reaches_past_the_door_is_found(simulated: Simulated, way: str) -> None:
     store = simulated.add("store", Store)
 
-    with pytest.raises(SimulationEscape, match=rf"{__file__}:\d+: .*{way[:4] if way != 'uuid' else 'urandom'}"):
+    words = {"uuid": "urandom", "open": "uses the file"}.get(way, way)
+
+    with pytest.raises(SimulationEscape, match=rf"{__file__}:\d+\b.*{words}"):
         simulated.ask(store, Escape(way=way))
 
     assert time.time() > 0, "the test itself may do as it likes"

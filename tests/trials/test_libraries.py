@@ -9,6 +9,7 @@ import uuid
 import pytest
 
 from zactor.cli.main import run
+from zactor.sim.effects import EffectGuard, effects_refused
 from zactor.sim.escapes import SimulationEscape, guarded
 from zactor.sim.heap import WALL_NS
 
@@ -120,7 +121,7 @@ def test_a_listed_checkout_still_must_not_use_other_files(write, tmp_path):
     (tmp_path / "dice/cup.py").write_text("roll = lambda: open('rolling.py')")
     cup = importlib.import_module("dice.cup")
 
-    with guarded(libraries=["dice"]), pytest.raises(SimulationEscape, match="open"):
+    with effects_refused(EffectGuard()), guarded(libraries=["dice"]), pytest.raises(SimulationEscape, match="rolling"):
         cup.roll()
 
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import pdb
 import sys
+import traceback
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Protocol
 
 import msgspec
 
+from zactor.actor import Actor
 from zactor.cli.commands.runs import recordings_of
 from zactor.cli.common import DIFFERS, FAILED, OK, print_json, say
 from zactor.cli.gaps import moment
@@ -20,14 +23,17 @@ from zactor.cli.selection import note_of
 from zactor.debug.alone import OnLog
 from zactor.debug.coverage import first_turn_ns
 from zactor.debug.log_fields import FieldReport, LogFieldComparison
-from zactor.debug.outcome import AN_INPUT, ReplayOutcome
+from zactor.debug.outcome import AN_INPUT, ReplayOutcome, Stopped
 from zactor.debug.watch import ChangeWatch
 from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError
 from zactor.message import format_id
 from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, Recording, read, version_of
 from zactor.seams.seam import Seam
-from zactor.sim.escapes import as_simulated
+from zactor.sim.effects import EffectGuard, effects_refused
+from zactor.sim.escapes import SimulationEscape, as_simulated
+from zactor.sim.held_open import held_open
+from zactor.supervision import Supervision
 from zactor.values.text import did_you_mean, harmless, one_line
 from zactor.version import VERSION
 
@@ -56,6 +62,10 @@ class ReplayRequest(msgspec.Struct, frozen=True):
     as_json: bool
     watch: ChangeWatch | None = None
     """Follows the attributes, for `--changes` and `--stop-when`."""
+    real_folders: tuple[Path, ...] = ()
+    """The folders whose files the actor may change."""
+    escapes: list[str] = []
+    """Gets the text of each call that the guard has stopped."""
 
     def change(self, message: Any) -> Any:
         """Return a copy of a message with the field values of `--set`."""
@@ -171,12 +181,49 @@ def _nodes_of(path: Path) -> set[str]:
         raise UserError(f"{path}: cannot read the list of its nodes: {problem}") from None
 
 
+@contextlib.contextmanager
+def nothing_changed(request: ReplayRequest) -> Iterator[None]:
+    """Within a `with`, end a replay before its actor changes something outside, and raise `SimulationEscape`."""
+
+    def stop(text: str) -> Stopped:
+        request.escapes.append(text)
+        return Stopped()
+
+    with effects_refused(_guard_of(request, stop)):
+        try:
+            yield
+        except (Exception, Stopped) as error:
+            traceback.clear_frames(error.__traceback__)
+            if not request.escapes:
+                raise
+            raise SimulationEscape(request.escapes[0]) from None
+        finally:
+            with effects_refused(_guard_of(request, lambda _text: GeneratorExit())):
+                gc.collect()  # runs the `finally` of each handler that still waits
+
+
+def _guard_of(request: ReplayRequest, error_for: Callable[[str], BaseException]) -> EffectGuard:
+    folders = (*request.real_folders, *map(Path, note_of(request.where).real_folders))
+    return EffectGuard(folders, "with --real-folder", is_replay=True, error_for=error_for)
+
+
 def run_replay(run: Callable[[], ReplayOutcome], request: ReplayRequest) -> ReplayOutcome:
-    """Run a replay. With `--json`, the actor prints to standard error, since its text is no JSON."""
+    """Run a replay, within `nothing_changed`. With `--json`, the actor prints to standard error."""
     note = note_of(request.where)
     packages = as_simulated(note.libraries) if note.has_package_readings else contextlib.nullcontext()
     with packages, contextlib.redirect_stdout(sys.stderr if request.as_json else sys.stdout):
-        return run()
+        outcome = run()
+    if request.escapes:
+        raise SimulationEscape(request.escapes[0])
+    return outcome
+
+
+def kind_for(request: ReplayRequest, recording: Recording, node: str) -> tuple[type[Actor] | None, Supervision | None]:
+    """Do `Project.kind_of`. Raises `SimulationEscape` if the import has opened something that a replay could change."""
+    found = request.project.kind_of(recording, node)
+    if held := held_open(_guard_of(request, SimulationEscape), request.project.modules):
+        raise SimulationEscape(held)
+    return found
 
 
 def damage_lines(recording: Recording) -> list[str]:

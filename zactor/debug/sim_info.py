@@ -58,6 +58,8 @@ class TrialNote(msgspec.Struct):
     """Whether the recordings have the times and the random numbers that installed packages got."""
     libraries: tuple[str, ...] = ()
     """The modules and packages that the run has treated as installed."""
+    real_folders: tuple[str, ...] = ()
+    """The absolute paths of the folders whose real files the actors could use."""
 
     def true_ns(self, process: str, reading_ns: int) -> int:
         """Return the true time at which the monotonic clock of a process showed a reading."""

@@ -1,4 +1,4 @@
-"""Asks Python's garbage collector which objects exist, and which mapping stands behind a read-only view."""
+"""Asks Python's garbage collector which objects exist, what they refer to, and which mapping a view shows."""
 
 from __future__ import annotations
 
@@ -12,6 +12,11 @@ def objects_of(classes: tuple[type, ...]) -> list[Any]:
     objects = gc.get_objects()
     kinds = {kind for kind in set(map(type, objects)) if issubclass(kind, classes)}
     return [each for each in objects if type(each) in kinds]
+
+
+def parts_of(value: object) -> list[Any]:
+    """Return the objects to which a value refers directly, without running any of its code."""
+    return gc.get_referents(value)
 
 
 def mapping_behind(view: MappingProxyType[Any, Any]) -> Any:

@@ -1,7 +1,7 @@
 """Checks the source of actor classes for calls that no simulation can repeat, such as clocks and sockets.
 
 No handler runs. This module has the rules, and `introspection/source_uses.py` reads the source. Calls that the
-source does not show, such as methods of a library's object, are found by `guarded` while a simulation runs.
+source does not show, such as methods of a library's object, are found by the guards while a simulation runs.
 """
 
 from __future__ import annotations
@@ -35,6 +35,10 @@ _MORE: list[tuple[str, str, tuple[str, ...], str]] = [
     ("subprocess", "", ("Popen", "run", "call", "check_call", "check_output"), THREAD),
     ("os", "", ("system", "popen", "fork"), THREAD),
     ("os", "", ("remove", "rename", "replace", "listdir", "scandir", "mkdir", "makedirs", "unlink"), DISK),
+    ("os", "", ("rmdir", "truncate", "chmod", "link", "symlink"), DISK),
+    ("shutil", "", ("copy", "copy2", "copyfile", "copytree", "move", "rmtree"), DISK),
+    ("tempfile", "", ("mkstemp", "mkdtemp", "TemporaryFile", "NamedTemporaryFile", "TemporaryDirectory"), DISK),
+    ("shelve", "", ("open",), DISK),
     ("socket", "", ("socket", "create_connection", "create_server", "socketpair"), MESSAGES),
 ]
 """Forbidden names in addition to `escapes.FORBIDDEN`: module, class, names, and the replacement to suggest."""
@@ -102,7 +106,7 @@ _CLIENTS = {
 """The usual calls to other services, by module. A replay of a workflow would repeat these calls."""
 
 _PATH_QUERIES = frozenset({"exists", "is_file", "is_dir", "stat", "iterdir", "glob", "rglob"})
-_PATH_METHODS = frozenset({"open", "read_text", "read_bytes", "write_text", "write_bytes", "unlink", "mkdir"})
+_PATH_METHODS = frozenset({"open", "read_text", "read_bytes", "write_text", "write_bytes", "unlink", "mkdir", "rmdir"})
 
 
 def escapes_of(topology: Topology) -> list[Diagnostic]:

@@ -1,4 +1,4 @@
-"""The guard of simulations: an actor that uses the real clock, randomness, threads, sockets or files gets an error.
+"""Keeps a simulation repeatable: an actor that reads the real clock, randomness or a file gets an error.
 
 Inside `guarded`, these functions are replaced by guards that check their caller. A call from Python's library counts
 as a call of the library's caller, so `uuid.uuid4()` is found in the actor. zactor itself may use everything.
@@ -13,8 +13,8 @@ uptime. A package may compare a stored clock with a direct call, so its direct c
 monotonic clocks start at 0, since programs compare them with `self.now_ns()`, and the runs of seeds depend on them.
 `lasting_objects.py` has the exceptions for objects that outlive a run, and `clock_readers.py` those for the test.
 
-The *program* of an `AsyncioActor` counts as a package, whoever has written it; `programs.py` has its refusals. The
-`libraries` of a trial are checkouts that count as installed packages.
+The *program* of an `AsyncioActor` counts as a package, whoever has written it. The `libraries` of a trial are
+checkouts that count as installed packages. `effects.py` stops the calls that would change something outside.
 
 `datetime.now` is replaced within its class. A substitute for the class `datetime` would break pydantic, and every
 other library that recognises types by identity.
@@ -35,7 +35,6 @@ import os
 import pkgutil
 import random
 import socket
-import subprocess
 import sys
 import sysconfig
 import threading
@@ -63,9 +62,9 @@ from zactor.values.text import did_you_mean
 
 
 class SimulationEscape(ZactorError):
-    """Raised when an actor makes a nondeterministic call, such as `time.time()`, in a simulation.
+    """Raised when an actor reaches the real world in a simulation, as by `time.time()` or by writing a file.
 
-    The simulator could not repeat such a run. The error message names the file and the line of the call.
+    The call does not happen. The error message names its file and its line.
     """
 
 
@@ -86,9 +85,6 @@ FORBIDDEN: list[tuple[Any, tuple[str, ...], str]] = [
     (os, ("urandom", "getrandom"), CHANCE),
     (os, ("open",), DISK),
     (os, ("_exit",), "self.stop(), or raise an exception"),
-    (threading.Thread, ("start",), THREAD),
-    (subprocess.Popen, ("__init__",), THREAD),
-    (socket.socket, ("__init__",), MESSAGES),
     (builtins, ("open",), DISK),
     (io, ("open",), DISK),
 ]
@@ -119,6 +115,13 @@ _OF_LOOPS = (f"{_OWN}loop{os.sep}", f"{_OWN}asyncio_actor{os.sep}")
 _NEW_LOOP = "asyncio.new_event_loop"
 _HOST_NAME = "socket.gethostname"
 
+_IN_A_PROGRAM = {
+    "time.sleep": ("time.sleep", "use await asyncio.sleep(...)"),
+    "os._exit": ("os._exit", "raise an exception in `main`"),
+    _NEW_LOOP: ("an event loop of its own", "await the coroutine on the running loop"),
+}
+"""The guarded functions that have no virtual form for a program, with the advice."""
+
 _CALLS_STEPS = "_outcome_of"
 """The function of `stand_ins.py` that calls a step, which may be `uuid.uuid4` itself."""
 
@@ -135,9 +138,6 @@ class Program(Protocol):
 
     base: FrameType | None
     host_name: str
-
-    def check(self, event: str, values: tuple[Any, ...], caller: FrameType) -> None:
-        """Raise if the program must not make a call."""
 
     def sample(self, interrupted: FrameType) -> None:
         """Raise if the program spins."""
@@ -332,6 +332,11 @@ def escape(because: str) -> SimulationEscape:
         if is_users_file(_file_of(frame)):
             text = f"{frame.f_code.co_filename}:{line}: {because}"
             break
+    return noted_escape(text)
+
+
+def noted_escape(text: str) -> SimulationEscape:
+    """Return a `SimulationEscape` with this text, and note it for the simulation."""
     if _watches:
         _watches[-1].escapes.append(text)
     return SimulationEscape(text)
@@ -420,9 +425,16 @@ class _Guard:
         if is_refused and name == _NEW_LOOP:
             asyncio.BaseEventLoop.__init__(values[0])  # a half-made loop would print a traceback when it is freed
             asyncio.BaseEventLoop.close(values[0])
-        if caller.is_program:
-            programs[-1].check(name, values, sys._getframe(1))
-        if caller.is_program or not is_refused or (caller.is_package and _reads_package(name, values)):
+        if self._instead == DISK:  # `effects.py` hears of each write. It refuses a plain read only by this event.
+            path = values[0] if values else named.get("file", named.get("path"))
+            if is_refused and not (caller.is_package and is_package_data(path)):
+                sys.audit("zactor.open", path, named.get("dir_fd"))
+            return self._original(*values, **named)
+        if caller.is_program and name in _IN_A_PROGRAM:
+            what, advice = _IN_A_PROGRAM[name]
+            place = place_of(frames_of_program(sys._getframe(1)) or [])
+            raise escape(f"{place} uses {what}, which an AsyncioActor cannot simulate; {advice}")
+        if caller.is_program or not is_refused:
             return self._original(*values, **named)
         if step_owner.get():
             raise escape(
@@ -489,11 +501,6 @@ def _package_of(frame: FrameType) -> str:
     return str(frame.f_globals.get("__name__", "")).partition(".")[0]
 
 
-def _reads_package(name: str, values: tuple[Any, ...]) -> bool:
-    """Return whether a call opens a file that was installed, as libraries do for their data and their plugins."""
-    return name.endswith(".open") and bool(values) and (_is_installed(str(values[0])) or is_package_data(values[0]))
-
-
 def is_package_data(path: object) -> bool:
     """Return whether a file belongs to an installed package, or lies in the folder of one of the `libraries`."""
     file = os.path.abspath(os.fsdecode(path)) + os.sep if isinstance(path, str | bytes | os.PathLike) else ""
@@ -543,6 +550,11 @@ def frames_of_program(frame: FrameType | None) -> list[FrameType] | None:
             frames.append(frame)
         frame = frame.f_back
     return frames
+
+
+def place_of(frames: Sequence[FrameType]) -> str:
+    """Return the file and the line of the first frame. A function of Python that a loop calls has no frame."""
+    return f"{frames[0].f_code.co_filename}:{frames[0].f_lineno}" if frames else "a callback"
 
 
 def _is_of_package(frame: FrameType) -> bool:

@@ -1,7 +1,4 @@
-"""The guard of an asyncio program: it must not reach the real system, and must not spin. `escapes.py` has its clocks.
-
-Python raises an audit event (PEP 578) before each use of a file, a socket, a process or a thread, under whatever name
-the caller has imported the function. A hook for these events cannot be removed, so only the first program adds it.
+"""Marks the code of an asyncio program for `escapes.py` and `effects.py`, and ends a program that spins.
 
 A task that never waits gives no control back to its loop. So a timer of CPU time samples the stack.
 """
@@ -11,7 +8,6 @@ from __future__ import annotations
 import ast
 import functools
 import linecache
-import os
 import signal
 import sys
 import threading
@@ -19,10 +15,10 @@ import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from types import CodeType, FrameType
-from typing import Any
 
 from zactor.errors import is_own_file
-from zactor.sim.escapes import escape, frames_of_program, is_package_data, programs
+from zactor.sim.effects import add_hook
+from zactor.sim.escapes import escape, frames_of_program, programs
 
 SAMPLE_S = 0.02
 
@@ -34,30 +30,6 @@ SPIN_AGAIN_S = 0.3
 
 _spinners: set[CodeType] = set()
 
-_FILE = "a file", "keep the data in memory, or read it when your module is imported"
-_REFUSED: dict[str, tuple[str, str] | None] = {
-    **dict.fromkeys(("open", "os", "sqlite3.connect"), _FILE),
-    "socket": ("an object of socket.socket", "use the streams and the datagram endpoints of asyncio"),
-    **dict.fromkeys(
-        ("socket.getaddrinfo", "socket.gethostbyname", "socket.gethostbyaddr", "socket.getnameinfo"),
-        ("the real name server", "await loop.getaddrinfo(...) knows the names of nodes"),
-    ),
-    **dict.fromkeys(
-        ("subprocess", "os.system", "os.exec", "os.fork", "os.forkpty", "os.posix_spawn", "os.kill", "os.killpg"),
-        ("another process", "replace that function by a fake"),
-    ),
-    **dict.fromkeys(("Thread", "_thread"), ("a thread", "use a task, or asyncio.to_thread(...)")),
-    "time.sleep": ("time.sleep", "use await asyncio.sleep(...)"),
-    "os._exit": ("os._exit", "raise an exception in `main`"),
-    "asyncio.new_event_loop": ("an event loop of its own", "await the coroutine on the running loop"),
-    # The event `open` follows `os.open`. The others change nothing outside of the process.
-    **dict.fromkeys(("os.open", "os.putenv", "os.unsetenv", "socket.getservbyname", "socket.getservbyport")),
-    "socket.gethostname": None,
-}
-"""The resource and the advice for an audit event or a guarded function, by its name or by the first part of that."""
-
-_WATCHED = tuple(_REFUSED)
-_LISTINGS = ("os.listdir", "os.scandir", "os.walk")
 _LOOPS = (ast.While, ast.For, ast.AsyncFor)
 
 
@@ -76,7 +48,7 @@ class ProgramGuard:
         self._lines: dict[FrameType, list[int]] = {}  # of the frames that were in each sample since their first one
 
     def __enter__(self) -> None:
-        _add_hook()
+        add_hook()
         self.base = sys._getframe(1)
         programs.append(self)
         self._has_timer = threading.current_thread() is threading.main_thread() and _take_signal()
@@ -89,20 +61,6 @@ class ProgramGuard:
         programs.pop()
         self.base = None
         self._lines = {}
-
-    def check(self, event: str, values: tuple[Any, ...], caller: FrameType) -> None:
-        """Raise `SimulationEscape` if the program itself asks for something that is not simulated."""
-        refused = _REFUSED.get(event, _REFUSED.get(event.partition(".")[0]))
-        frames = None if refused is None else frames_of_program(caller)
-        if refused is None or frames is None:
-            return
-        what, advice = refused
-        if refused is _FILE:
-            if _is_harmless(event, values):
-                return
-            what = f"the file {os.fsdecode(values[0])!r}" if isinstance(values[0], str | bytes | os.PathLike) else what
-        place = f"{frames[0].f_code.co_filename}:{frames[0].f_lineno}" if frames else "a callback"
-        raise escape(f"{place} uses {what}, which an AsyncioActor cannot simulate; {advice}")
 
     def sample(self, interrupted: FrameType) -> None:
         """Note where the program is, and raise `Spinning` if a function has run for too long."""
@@ -127,14 +85,6 @@ class ProgramGuard:
         raise Spinning
 
 
-def _is_harmless(event: str, values: tuple[Any, ...]) -> bool:
-    """Return whether a use of a file only reads what is installed, or stays in memory."""
-    if event == "sqlite3.connect":
-        return bool(values[0] == ":memory:")
-    is_reading = values[2] & os.O_ACCMODE == os.O_RDONLY if event == "open" else event in _LISTINGS
-    return is_reading and is_package_data(values[0])
-
-
 def _loop_around(file: str, lines: list[int]) -> int:
     """Return the first line of the innermost loop around some lines. It does not depend on the moments of samples."""
     starts = []
@@ -144,19 +94,9 @@ def _loop_around(file: str, lines: list[int]) -> int:
     return max(starts, default=lines[-1])
 
 
-def _on_event(event: str, values: tuple[Any, ...]) -> None:
-    if programs and event.startswith(_WATCHED):
-        programs[-1].check(event, values, sys._getframe(1))
-
-
 def _on_signal(_number: int, frame: FrameType | None) -> None:
     if programs and frame is not None:
         programs[-1].sample(frame)
-
-
-@functools.cache
-def _add_hook() -> None:
-    sys.addaudithook(_on_event)
 
 
 @functools.cache

@@ -13,7 +13,7 @@ import gc
 import traceback
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import cache, partial
 from itertools import chain
 from pathlib import Path
@@ -46,9 +46,11 @@ from zactor.sim.actor_states import state_lines
 from zactor.sim.aimless import aimless_warnings
 from zactor.sim.bounds import constant_of, draw_bounds, tiny
 from zactor.sim.departures import Departures
+from zactor.sim.effects import EffectGuard, effects_refused, real_folders_of
 from zactor.sim.escapes import check_libraries, guarded
 from zactor.sim.failure import FailurePlace, OperationEnd, ends_of
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS, Heap
+from zactor.sim.held_open import held_open, modules_in
 from zactor.sim.instant import InstantSimulation
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.nemesis import Nemesis
@@ -330,6 +332,9 @@ class TrialClasses:
         self.client = cache(partial(client_of, topology))
         self.last_client = cache(partial(last_client_of, topology))
         self.kind = cache(lambda kind, folder: registry.find(kind, Path(folder)))
+        self.guard = EffectGuard(real_folders_of(topology), "under `real_folders` in `sim`")
+        kinds = (self.workload, *(self.kind(each.kind, each.folder) for each in topology.instances))
+        self.held_open = held_open(self.guard, (*(each.__module__ for each in kinds), *modules_in(topology.folder)))
 
     def new_invariants(self, names: Iterable[str]) -> dict[str, Invariant]:
         """Return some of `invariants` or `settles`, with a new object for each class."""
@@ -420,11 +425,9 @@ class TrialRun:
     def run(self, tally: Tally | None = None, ended: Callable[[Simulation], None] | None = None) -> SeedResult:
         """Run the plan, once, and free all memory of the simulation. Call this within `collector_off` and `tiny`."""
         sim = self._sim
-        try:
-            with guarded(now_ns=lambda: sim.now_ns, seed=sim.seed, libraries=self._trial.libraries) as self._escapes:
-                return self._run(tally, ended)
-        finally:
-            sim.close()
+        clocks = guarded(now_ns=lambda: sim.now_ns, seed=sim.seed, libraries=self._trial.libraries)
+        with effects_refused(self._classes.guard), closing(sim), clocks as self._escapes:
+            return self._run(tally, ended)
 
     def _run(self, tally: Tally | None, ended: Callable[[Simulation], None] | None) -> SeedResult:
         try:
@@ -454,6 +457,8 @@ class TrialRun:
 
     def _start(self) -> None:
         """Start the nodes and the clients, and plan the faults."""
+        if self._classes.held_open:
+            raise TrialEnd("violation", self._classes.held_open, "escape")
         self._launcher.start()
         self._go_on(READY_NS, self._launcher.all_ready)
         if not self._launcher.all_ready():

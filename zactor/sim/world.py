@@ -171,12 +171,16 @@ class Simulation(Heap):
             world.up = False
             world.steps.unload()
         self.run_closers()
-        for world in self.worlds:
-            for cell in world.kernel.cells.values():
-                _end_tasks(cell)
+        self.end_handlers()
         self.heap.clear()
         for world in self.worlds:
             world.kernel.discard()
+
+    def end_handlers(self) -> None:
+        """End the handlers that still wait. Else their `finally` would run at any later time, without the guard."""
+        for world in self.worlds:
+            for cell in world.kernel.cells.values():
+                _end_tasks(cell)
 
     def end(self, world: ProcessWorld) -> None:
         """End a process between two events. Its disk keeps what was written."""

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any, TypeVar, cast, overload
 
 import msgspec
@@ -15,10 +16,12 @@ from zactor.kernel.caller import filter_timers
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message
-from zactor.plugins.registry import did_you_mean
+from zactor.plugins.registry import did_you_mean, find
 from zactor.sim import swarm
-from zactor.sim.escapes import check_libraries, guarded
+from zactor.sim.effects import EffectGuard, effects_refused
+from zactor.sim.escapes import check_libraries, guarded, noted_escape
 from zactor.sim.heap import SECOND_NS, Heap
+from zactor.sim.held_open import held_open
 from zactor.sim.holding import Holding, MessageSelection, WaitingLetter, means
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import Knobs, ProcessWorld, Simulation
@@ -30,7 +33,7 @@ from zactor.testing.stateful_nodes import RUN_CRASHES
 from zactor.testing.story import shown
 from zactor.testing.timers import TimerHolding, TimerSelection
 from zactor.testing.worlds import SimulatedBackend
-from zactor.topology.model import PEER_TIMEOUT_NS, Process
+from zactor.topology.model import PEER_TIMEOUT_NS, Instance, Process
 from zactor.topology.trials import FAULTS, ON_REQUEST, Fault, fault_without_time
 from zactor.units import TimeSpan, to_ns, to_seconds
 
@@ -74,6 +77,9 @@ class Simulated(Stage):
         self, seed: int, peer_timeout_s: TimeSpan = PEER_TIMEOUT_NS / SECOND_NS, knobs: Knobs | None = None
     ) -> None:
         self.seed = seed
+        self._real_folders: list[Path | str] = [*library_setting.temporary_folders()]
+        self._effects = EffectGuard(self._real_folders, "with simulated.real_folders.append(...)", self._runs_actors)
+        self._unsearched: list[Instance] = []  # their modules may hold something open
         self._holding: Holding | None = None  # made by the first `hold`, so that other tests do not pay for it
         self.__timers = TimerHolding(self.__is_up)
         self._holds_timers = False
@@ -93,6 +99,11 @@ class Simulated(Stage):
     def rng(self) -> random.Random:
         """A random generator for the test itself. It depends on the seed, and is not shared with any actor."""
         return self._rng
+
+    @property
+    def real_folders(self) -> list[Path | str]:
+        """The folders whose real files the actors may use. The list begins with pytest's folder for `tmp_path`."""
+        return self._real_folders
 
     @property
     def sim(self) -> Simulation:
@@ -129,13 +140,36 @@ class Simulated(Stage):
         """A hash of all events of the simulation so far. The same seed and the same code always give the same hash."""
         return self.sim.trace.hexdigest()
 
-    def guard(self) -> AbstractContextManager[list[str]]:
-        """Return a context manager that detects nondeterministic calls in actors, such as `time.time()`.
+    @contextmanager
+    def guard(self) -> Iterator[list[str]]:
+        """Return a context manager that detects where actors reach the real world, as by `time.time()` or a file.
 
         Inside the `with` block, such a call raises `SimulationEscape`.
         """
         check_libraries(library_setting.names, "the option zactor_libraries")
-        return guarded(self._runs_actors, lambda: self.now_ns, self.seed or 0, libraries=library_setting.names)
+        clocks = guarded(self._runs_actors, lambda: self.now_ns, self.seed or 0, libraries=library_setting.names)
+        with effects_refused(self._effects), clocks as escapes:
+            try:
+                yield escapes
+            finally:
+                self.sim.end_handlers()
+
+    def _place(self, instance: Instance, process: str) -> None:
+        super()._place(instance, process)
+        self._unsearched.append(instance)
+
+    @contextmanager
+    def _running(self) -> Iterator[None]:
+        if self._unsearched:
+            kinds = (
+                self._kinds[each.name][0] if each.name in self._kinds else find(each.kind, Path(each.folder))
+                for each in self._unsearched
+            )
+            if held := held_open(self._effects, (kind.__module__ for kind in kinds)):
+                raise noted_escape(held)
+            self._unsearched.clear()
+        with super()._running():
+            yield
 
     def _runs_actors(self) -> bool:
         """Return whether actors' code runs now. An app is no actor, and may use threads and files."""

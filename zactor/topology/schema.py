@@ -225,6 +225,7 @@ def _sim() -> Schema:
         "unexplained": {"enum": ["report", "fail"]},
         "allow": _TEXTS,
         "libraries": _TEXTS,
+        "real_folders": _TEXTS,
         "down": {"type": "object", "additionalProperties": {"anyOf": [_COUNT, down]}},
         "sometimes": _TEXTS,
         "clients": {"type": "integer", "minimum": 1},

@@ -64,6 +64,7 @@ class TrialReader:
             "unexplained": ("unexplained", self._unexplained),
             "allow": ("allow", self._texts),
             "libraries": ("libraries", self._texts),
+            "real_folders": ("real_folders", self._texts),
             "down": ("down", self._down),
             "sometimes": ("sometimes", self._texts),
             "clients": ("clients", lambda each, path: self._number(each, path, 1, CLIENTS_MAX)),

@@ -193,6 +193,7 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     - `paths`: long and narrow links. They are no faults, and so stay after the healing.
     - `bounds`: the lists from which tiny values are drawn for internal bounds of zactor, by their full names.
     - `libraries`: the modules and packages that get virtual clocks and random numbers, as if they were installed.
+    - `real_folders`: the folders whose real files the actors may use, relative to the topology's folder.
     """
 
     workload: str
@@ -223,3 +224,4 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     unexplained: Literal["report", "fail"] = "fail"
     allow: tuple[str, ...] = ()
     libraries: tuple[str, ...] = ()
+    real_folders: tuple[str, ...] = ()

@@ -26,6 +26,7 @@ from zactor.live.logs import Lines
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim import runner
+from zactor.sim.effects import real_folders_of
 from zactor.sim.heap import WALL_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.tally import Tally
@@ -146,4 +147,5 @@ def _trial_note(
         in_flight=in_flight,
         has_package_readings=True,
         libraries=topology.sim.libraries if topology.sim else (),
+        real_folders=real_folders_of(topology),
     )

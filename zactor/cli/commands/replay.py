@@ -25,7 +25,9 @@ from zactor.cli.replaying import (
     ReplayRequest,
     comparing,
     damage_lines,
+    kind_for,
     not_fed,
+    nothing_changed,
     recordings_with,
     report_outcome,
     run_replay,
@@ -49,6 +51,7 @@ from zactor.message import check_key, format_id, parse_id
 from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, read
 from zactor.recording.firstfailure import is_first, mark_seen
 from zactor.sim.bounds import tiny
+from zactor.sim.escapes import SimulationEscape
 from zactor.topology.model import Instance
 from zactor.values.text import did_you_mean, harmless, one_line
 
@@ -118,10 +121,18 @@ def replay(
             "--recorded-code", help="Run the code as it was when the recording was made, instead of your current files."
         ),
     ] = False,
+    real_folders: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--real-folder", metavar="FOLDER", help="Let the actor change the files in this folder; repeatable."
+        ),
+    ] = None,
     as_json: JsonOption = False,
     folder: DirOption = None,
 ) -> int:
     """Run an actor again, alone, from its recording, and show the first output that differs.
+
+    The replay ends with the exit code 1 before the actor would change a real file, connect, or start a program.
 
     The level and the name of a log event count as outputs. Its fields are compared if the run's log still has the
     event. Fields that differ are shown, but do not change the exit code, because they may hold the real time.
@@ -167,6 +178,7 @@ def replay(
             debugger=_new_debugger() if debugger and stop_when is None else None,
             as_json=as_json,
             watch=None if report is None else report.watch,
+            real_folders=tuple(each.absolute() for each in real_folders or ()),
         )
         if report is not None or (debugger and stop):
             stack.callback(setattr, sys, "breakpointhook", sys.breakpointhook)
@@ -197,7 +209,7 @@ def _break_once_begun(debugger: pdb.Pdb | None, *_values: object, **_named: obje
 
 def _replay(request: ReplayRequest) -> int:
     """Replay an actor or an entity, print the report, and return the exit code."""
-    with tiny(note_of(request.where).bounds):
+    with nothing_changed(request), tiny(note_of(request.where).bounds):
         if _is_entity(request.where, request.node):
             return _replay_entity(request)
         return _replay_all(request) if request.changed_message is None else _what_if(request, request.changed_message)
@@ -226,7 +238,10 @@ def watch_replay(where: Path, node: str, watch: ChangeWatch) -> int:
         request = ReplayRequest(
             project, where, node, None, [], _log_printer(None, as_json=False), 0, None, as_json=False
         )
-        return _replay_silently(request, watch)
+        try:
+            return _replay_silently(request, watch)
+        except SimulationEscape:  # the run has ended there, too
+            return FAILED
 
 
 def _replay_silently(request: ReplayRequest, watch: ChangeWatch) -> int:
@@ -272,7 +287,7 @@ def _replay_all(request: ReplayRequest) -> int:
                 "changes of that time"
             )
         incarnation = recording.head[HEAD_INCARNATION]
-        kind, policy = request.project.kind_of(recording, node)
+        kind, policy = kind_for(request, recording, node)
         try:
             options = request.stop_at, request.debugger, _state_of(where), request.watch
             trial = Replay(recording, node, kind, policy, on_log, *options)
@@ -358,7 +373,7 @@ def _what_if(request: ReplayRequest, message: str) -> int:
     count = 0
     for recording in reversed(list(recordings_with(request.where, node))):
         with contextlib.suppress(NothingRecorded):
-            kind = request.project.kind_of(recording, node)
+            kind = kind_for(request, recording, node)
             trial = WhatIf(message, request.change, recording, node, *kind, *options)
             fed = trial.fed(FED_SHOWN) + fed
             count += trial.fed_count()

@@ -17,6 +17,7 @@ from zactor.cli.replaying import (
     ReplayRequest,
     comparing,
     damage_lines,
+    kind_for,
     not_fed,
     recordings_with,
     report_outcome,
@@ -61,7 +62,7 @@ def _each_stay(request: ReplayRequest) -> int:
     for name, group in itertools.groupby(stays, lambda stay: stay.recording):
         own = list(group)
         head = read(where / name, head_only=True)
-        kind = request.project.kind_of(head, own[0].instance)[0]
+        kind = kind_for(request, head, own[0].instance)[0]
         assert kind is not None, "its recording names the node"
         if kind not in trials:
             on_log = comparing(request.on_log, fields)
@@ -129,7 +130,7 @@ def _what_if(request: ReplayRequest, message: str) -> int:
         start -= 1
     own = list(itertools.takewhile(lambda stay: stay.recording == first.recording, stays[start:]))
     head = read(request.where / first.recording, head_only=True)
-    kind = request.project.kind_of(head, first.instance)[0]
+    kind = kind_for(request, head, first.instance)[0]
     assert kind is not None, "its recording names the node"
     trial = EntityWhatIf(wanted, request.change, request.node, request.on_log, request.stop_at, request.debugger)
     trial.state_of = _state_of_run
