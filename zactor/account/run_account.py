@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterator
 from msgspec.structs import replace
 
 from zactor.account.troubles import Trouble, merged, node_of
-from zactor.account.witness import Life, Misaddressed, Record, Unexplained
+from zactor.account.witness import Deadlock, Life, Misaddressed, Record, Unexplained
 
 ENTRIES_MAX = 10_000
 """The most pairs of a kind and an actor that are kept apart. A run may have any number of entities."""
@@ -24,10 +24,12 @@ class RunAccount:
         self._on_trouble = on_trouble
         self._troubles: dict[tuple[str, str], Trouble] = {}  # by kind and actor
         self._misaddressed: dict[tuple[str, str], Trouble] = {}  # by kind and target
+        self._deadlocks: dict[str, Trouble] = {}  # by run
         self._unread: list[tuple[Trouble, Callable[[], bool]]] = []
         self.created: set[str] = set()
         self._quitters: set[str] = set()
         self.used: set[str] = set()
+        self.remarks: list[Trouble] = []
 
     def note(self, record: Record) -> None:
         """Take the record of a witness."""
@@ -37,6 +39,10 @@ class RunAccount:
             case Misaddressed(target, trouble):
                 if target not in self.created or target in self._quitters:
                     _count(self._misaddressed, trouble)
+            case Deadlock(trouble) if len(self._deadlocks) < ENTRIES_MAX:
+                self._deadlocks[trouble.actor] = trouble
+            case Life(actor, is_run=True):
+                self._deadlocks.pop(actor, None)
             case Life(actor, has_quit=True):
                 self._quitters.add(actor)
             case Life(actor):
@@ -54,12 +60,18 @@ class RunAccount:
         if names := self._allow.intersection(trouble.allow):
             self.used |= names
             return
+        if trouble.sort == "remark":
+            self.remarks.append(trouble)
+            return
         _count(self._troubles, trouble)
         if self._on_trouble is not None:
             self._on_trouble(trouble)
 
     def close(self) -> None:
-        """Add the errors that nobody has read, and the dead letters for actors that never existed or have quit."""
+        """Add what the end shows: unread errors, deadlocks, and dead letters for actors that never were or quit."""
+        for trouble in self._deadlocks.values():
+            self.add(trouble)
+        self._deadlocks = {}
         unread = self._unread
         self._unread = []
         for trouble, is_read in unread:

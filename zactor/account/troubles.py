@@ -17,7 +17,10 @@ KINDS_MAX = 100
 
 DETAIL_LENGTH_MAX = 200
 
-TroubleSort = Literal["exception", "dead_letter", "mistake", "straggler", "unanswered", "unchecked"]
+TroubleSort = Literal[
+    "exception", "dead_letter", "mistake", "straggler", "unrest", "failing_work", "unanswered", "unchecked", "remark"
+]
+"""A "remark" is about something that may be meant, and fails nothing."""
 
 
 class Trouble(msgspec.Struct, frozen=True, kw_only=True):

@@ -41,10 +41,17 @@ class Misaddressed(msgspec.Struct, frozen=True, tag=True):
 
 
 class Life(msgspec.Struct, frozen=True, tag=True):
-    """An actor was created, or a node has stopped by itself."""
+    """An actor was created, a node has stopped by itself, or the run of a workflow was cancelled or ended."""
 
     actor: str
     has_quit: bool = False
+    is_run: bool = False
+
+
+class Deadlock(msgspec.Struct, frozen=True, tag=True):
+    """The run of a workflow awaits nothing that could come. That is a `trouble` unless somebody ends the run."""
+
+    trouble: Trouble
 
 
 class Unexplained(msgspec.Struct, frozen=True, tag=True):
@@ -53,7 +60,7 @@ class Unexplained(msgspec.Struct, frozen=True, tag=True):
     trouble: Trouble
 
 
-Record: TypeAlias = Unexplained | Misaddressed | Life
+Record: TypeAlias = Unexplained | Misaddressed | Deadlock | Life
 
 
 class KernelWitness:
@@ -74,13 +81,13 @@ class KernelWitness:
         """Note an exception that has left the code of an actor, unless it is explained."""
         has_timed_out = where == "step" and error.__traceback__ is None  # the step has raised nothing
         if not (has_timed_out or is_explained(error)):
-            detail = detail_of(text or _text_of(error))
+            detail = detail_of(text or text_of(error))
             self._note(Unexplained(exception_trouble(actor, where, error, detail, self._now_s())))
 
     def raised_unread(self, actor: str, where: str, error: BaseException, is_read: Callable[[], bool]) -> None:
         """Note an exception that counts unless the actor reads it before the run ends."""
         if not is_explained(error):
-            trouble = exception_trouble(actor, where, error, detail_of(_text_of(error)), self._now_s())
+            trouble = exception_trouble(actor, where, error, detail_of(text_of(error)), self._now_s())
             self._note_unread(trouble, is_read)
 
     def erred(self, actor: str, name: str, what: str, detail: str = "") -> None:
@@ -121,6 +128,25 @@ class KernelWitness:
     def quit(self, node: str) -> None:
         """Note that a node has stopped by itself."""
         self._note(Life(node, has_quit=True))
+
+    def run_waits(self, actor: str, signals: str | None, place: str) -> None:
+        """Note that the run of a workflow waits, if nothing can wake it."""
+        if signals == "":
+            node = node_of(actor)
+            trouble = Trouble(
+                sort="straggler",
+                kind=f"a run of {node} awaits nothing that could come",
+                what=f"{masked_text(actor)} began to await nothing that could come",
+                allow=(node,),
+                actor=actor,
+                at_s=self._now_s(),
+                detail=f"its tasks wait at {place}",
+            )
+            self._note(Deadlock(trouble))
+
+    def run_ended(self, actor: str) -> None:
+        """Note that the run of a workflow has ended or was cancelled."""
+        self._note(Life(actor, is_run=True))
 
 
 def is_explained(error: BaseException, causes_left: int = CAUSES_MAX) -> bool:
@@ -196,7 +222,8 @@ def _class_names(kind: type[BaseException]) -> list[str]:
     return names
 
 
-def _text_of(error: BaseException) -> str:
+def text_of(error: BaseException) -> str:
+    """Return the text of an exception, also if its `__str__` raises."""
     try:
         return str(error)
     except Exception:  # its `__str__` is people's code

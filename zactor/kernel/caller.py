@@ -114,6 +114,11 @@ def watch_inputs(kernel: Kernel, watcher: Callable[[Cell, Mail, InputPlace], Non
     kernel.hooks.after_input = watcher
 
 
+def watch_results(kernel: Kernel, watcher: Callable[[Wait], None]) -> None:
+    """Have `watcher` called with each wait whose value or error an actor gets next."""
+    kernel.hooks.on_result = watcher
+
+
 def halt(kernel: Kernel) -> None:
     """End the running turn before its next message, and the pass with that turn, so that a test sees this state."""
     kernel.hooks.is_halted = True

@@ -12,6 +12,7 @@ import os
 import re
 import time
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ import msgspec
 import zactor.live.disk
 import zactor.live.ports  # noqa: F401 - `world.py` takes these when it needs them; here all forks share them
 from zactor.account.files import AccountFile
+from zactor.account.unawaited import watching_awaits
 from zactor.account.witness import KernelWitness
 from zactor.actor import Actor
 from zactor.errors import UserError
@@ -130,8 +132,11 @@ class NodeProcess:
         self.world.hooks.on_state = self._observe
         self.world.hooks.on_disk_failure = self._all_stopped.set  # a stop would else wait in vain
         self._account = AccountFile(Path(assignment.account)) if assignment.account else None
+        self._accounting = ExitStack()
         if self._account is not None:
             self.world.hooks.witness = KernelWitness(self._account.note, time.monotonic)
+            self._accounting.callback(self._account.close)
+            self._accounting.enter_context(watching_awaits())
         telemetry.connect(self.world, self._export)
         self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
         if assignment.image:
@@ -441,8 +446,7 @@ class NodeProcess:
         await self.world.close()
         self._folders.stamps.close()
         self._recording.close()
-        if self._account is not None:
-            self._account.close()
+        self._accounting.close()
 
 
 # --- the recording of the process, and the removal of recordings for a purge

@@ -268,6 +268,7 @@ class Machine(MemoryDisk):
         self._folders: dict[Key, SimFolder] = {}
         self.failing_syncs = 0  # how many of the next syncs fail
         self.misdirected_reads = 0  # how many of the next reads return bytes from a wrong place
+        self.may_misread: Callable[[], bool] = lambda: True  # whether the budget of faults allows one now
         self.has_misread = False
         self.slowness = 1
         self.slow_left_ns: Callable[[], int] | None = None  # returns the time until the end of that fault
@@ -472,7 +473,12 @@ class Machine(MemoryDisk):
 
     def _read(self, operation: Read) -> bytes:
         found = super()._read(operation)
-        if self.misdirected_reads and found and _is_of_a_node((operation.folder, operation.file)):
+        if (
+            self.misdirected_reads
+            and found
+            and _is_of_a_node((operation.folder, operation.file))
+            and self.may_misread()
+        ):
             self.misdirected_reads -= 1
             self.has_misread = True
             own = [file for key, file in self.files.items() if key[0] == operation.folder and _is_of_a_node(key)]

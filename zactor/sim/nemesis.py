@@ -294,6 +294,7 @@ class Nemesis:
                 machine.failing_syncs += fault.times
             case "misdirect":
                 machine.misdirected_reads += fault.times
+                machine.may_misread = partial(self._budget.may_misread, machine)
             case "rot":
                 flipped = [machine.rot() for _ in range(fault.times)]
                 return any(flipped)
@@ -447,6 +448,11 @@ class FaultBudget:
         member = self._launcher.members[process]
         times += self._sim.machines[process].failing_syncs
         return member.restarts.leaves_room(member.policy(), self._sim.now_ns, times)
+
+    def may_misread(self, machine: Machine) -> bool:
+        """Return whether a read of this computer may be misdirected now. That may end the process which reads."""
+        crew = (each for each in self._launcher.members if self._sim.machines.get(each) is machine)
+        return all(self.may_end(each, 1) for each in crew)
 
     def neighbours(self, process: str) -> tuple[str, ...]:
         """Return the processes on the computer of `process`, without those that have left the topology."""

@@ -2,7 +2,8 @@
 
 The topology starts, and then the clients. Faults come for a while, during which no invariant may break (safety).
 Then all faults are undone, and every client must succeed again within a stated time (liveness). Last, the judges get
-the clients' history. Whatever else goes wrong is in the account of the run.
+the clients' history. Whatever else goes wrong is in the account of the run. A plan with a `load` has no faults, and the
+course of `faultless/course.py`.
 
 Begin with `plan_of`, which draws the faults, and `TrialRun._course`.
 """
@@ -25,6 +26,7 @@ import msgspec
 from zactor.account.expectations import Expectations
 from zactor.account.stragglers import Straggler, holding_handlers, holding_trouble, still_there, stragglers_in
 from zactor.account.troubles import Trouble, detail_of
+from zactor.account.unawaited import watching_awaits
 from zactor.account.witness import KernelWitness, exception_trouble
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
@@ -49,6 +51,8 @@ from zactor.sim.departures import Departures
 from zactor.sim.effects import EffectGuard, effects_refused, real_folders_of
 from zactor.sim.escapes import check_libraries, guarded
 from zactor.sim.failure import FailurePlace, OperationEnd, ends_of
+from zactor.sim.faultless.course import ClientLoad, FaultlessCourse
+from zactor.sim.faultless.outcomes import OutcomeWitness
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS, Heap
 from zactor.sim.held_open import held_open, modules_in
 from zactor.sim.instant import InstantSimulation
@@ -57,6 +61,7 @@ from zactor.sim.nemesis import Nemesis
 from zactor.sim.operator import SimOperator
 from zactor.sim.procedures import Procedures
 from zactor.sim.seen import LONGER_FOR_RARE, UNEXPLAINED, ClientHistory
+from zactor.sim.shared_variables import VariableWatch
 from zactor.sim.tally import Tally
 from zactor.sim.targets import may_stay_away, targets_of
 from zactor.sim.timelines import timelines
@@ -107,6 +112,7 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     joins_ns: dict[int, int] = {}  # by client: when it starts, if not at once; at the latest when the faults end
     bounds: dict[str, int] = {}  # the tiny values of internal bounds, by their full names
     stops_clients: bool = False  # whether the clients go at the healing; then only `settles` is checked
+    load: ClientLoad | None = None  # only the run without faults has one
 
 
 class SeedResult(msgspec.Struct, kw_only=True):
@@ -132,7 +138,9 @@ class SeedResult(msgspec.Struct, kw_only=True):
     has_ended: bool = False  # whether all clients have come to their end, as those of a protocol that decides once
     short_runs: int = 0  # how many the seed has tried after its long run
     short_run: int = 0  # the short run to which the other fields belong, or 0 for the long run
+    is_faultless: bool = False  # whether the other fields belong to the run without faults
     unexplained: tuple[Trouble, ...] = ()
+    remarks: tuple[Trouble, ...] = ()  # what the run without faults has shown, and may be meant
     expectations: Expectations | msgspec.UnsetType = msgspec.UNSET  # only for the campaign
 
     @property
@@ -366,7 +374,8 @@ class TrialRun:
         self._nemesis.did = self._did
         self._seen = ClientHistory(lambda: sim.now_ns, classes.model, self._accuse)
         self._account = TrialAccount(self._trial, self._seen, self._accuse)
-        self._witness = KernelWitness(self._account.note, lambda: sim.now_ns / SECOND_NS, self._account.note_unread)
+        kind = KernelWitness if plan.load is None else OutcomeWitness
+        self._witness = kind(self._account.note, lambda: sim.now_ns / SECOND_NS, self._account.note_unread)
         is_as_written = bool(topology.nemesis) and plan.for_ns >= self._trial.for_ns  # shrinking cuts and moves faults
         written = set(topology.nemesis).intersection(plan.faults) if is_as_written else ()
         self._written = WrittenFaults([each for each in topology.nemesis if each in written], self._nemesis)
@@ -380,8 +389,9 @@ class TrialRun:
         self._states: dict[str, object] = {}  # by process: what `_look` saw when it last made `_ready`
         self._subjects = SubjectWatch(self._file_of)
         self._ready = self._subjects.new_actors()
-        if self._invariants:
-            sim.after = self._look
+        self._variables = None if plan.short_run or plan.load else VariableWatch(self._trial.allow)
+        self._variables_due_ns = sim.now_ns + SECOND_NS
+        sim.after = self._look if self._invariants else None
         self._wrong: TrialEnd | None = None
         sim.listen.append(lambda log: self._seen.hear(*log[1:]))
         if listen is not None:
@@ -429,6 +439,7 @@ class TrialRun:
         with effects_refused(self._classes.guard), closing(sim), clocks as self._escapes:
             return self._run(tally, ended)
 
+    @watching_awaits()
     def _run(self, tally: Tally | None, ended: Callable[[Simulation], None] | None) -> SeedResult:
         try:
             self._course()
@@ -451,9 +462,24 @@ class TrialRun:
         return self._with_account(result)
 
     def _course(self) -> None:
+        if self._plan.load is not None:
+            self._go_without_faults(self._plan.load)
+            return
         self._start()
         self._endure()
         self._recover()
+
+    def _go_without_faults(self, load: ClientLoad) -> None:
+        """Let the clients work and stop, and add what keeps the system from rest, or always fails."""
+        witness = self._witness
+        assert isinstance(witness, OutcomeWitness)
+        self._sim.listen.append(lambda log: witness.hear(*log[1:]))
+        self._start()
+        course = FaultlessCourse(self._sim, self._seen, witness, self._go_on)
+        course.work(load, self._plan.for_ns, self._has_ended)
+        self._end_clients()
+        for trouble in course.rest(self._trial.heal_ns):
+            self._account.add(trouble)
 
     def _start(self) -> None:
         """Start the nodes and the clients, and plan the faults."""
@@ -501,6 +527,7 @@ class TrialRun:
         if self._last_client:
             self._run_last(self._last_client)
         self._settle()
+        self._add_shared_variables()
         self._judge(self._classes.judges)
 
     def _start_clients(self) -> None:
@@ -553,6 +580,8 @@ class TrialRun:
 
     def _fill(self, kernel: Kernel, process: Process) -> None:
         give_witness(kernel, self._witness)
+        if isinstance(self._witness, OutcomeWitness):
+            self._witness.watch(kernel)
         for instance in process.instances:
             add_instance(kernel.life, instance, self._classes.kind(instance.kind, instance.folder))
         if self._booted is not None:
@@ -575,6 +604,8 @@ class TrialRun:
             if self._limit_ns is not None and sim.now_ns >= self._limit_ns:
                 raise TrialEnd("unknown", "the run was stopped at its time limit")
             self._step(min(end_ns, sim.now_ns + STEP_NS))
+            if self._variables is not None and sim.now_ns >= self._variables_due_ns:
+                self._look_at_variables(self._variables)
 
     def _step(self, end_ns: int) -> None:
         """Let the time pass up to `end_ns`, unless the actors have had too many inputs."""
@@ -657,6 +688,26 @@ class TrialRun:
             rule, because = found
             self._accuse(because, rule)
 
+    def _look_at_variables(self, variables: VariableWatch) -> None:
+        """Find the variables of modules and classes that have changed, and watch who changes these next."""
+
+        def blame(world: ProcessWorld) -> None:
+            variables.blame(is_node=world.process[:1] != "@")
+            if self._invariants:
+                self._look(world)
+                variables.blame(is_node=False)
+
+        self._variables_due_ns = self._sim.now_ns + SECOND_NS
+        variables.look()
+        usual = self._look if self._invariants else None
+        self._sim.after = blame if variables.suspects else usual
+
+    def _add_shared_variables(self) -> None:
+        """Add the variables that the nodes have changed, if a process has ended and has not lost them."""
+        if self._variables is not None and any(process[:1] != "@" for _, process in self._sim.ends):
+            for variable in self._variables.changed():
+                self._account.add(variable.trouble())
+
     def _actors(self, without: Collection[str] = ()) -> RunningActors:
         """Return the ready actors by name, except in the processes `without`, which are damaged and promise nothing."""
         actors = self._subjects.new_actors()
@@ -713,7 +764,7 @@ class TrialRun:
         finished = self._seen.finished()
         acted = {name: count for name, count in sorted(sim.acted.items()) if count}
         faults = dict(sorted(self._nemesis.faults.items()))
-        if over.verdict == "ok" and (idle := self._idle()):
+        if over.verdict == "ok" and self._plan.load is None and (idle := self._idle()):
             over = TrialEnd("idle", idle)
         states = state_lines(sim) if over.verdict == "stuck" else ()
         return SeedResult(
@@ -733,6 +784,7 @@ class TrialRun:
             evidence=self._evidence,
             has_ended=self._has_ended(),
             short_run=self._plan.short_run,
+            is_faultless=self._plan.load is not None,
         )
 
     # --- the account
@@ -810,7 +862,9 @@ class TrialRun:
             result = msgspec.structs.replace(result, because=troubles[0].sentence())
         expectations = self._account.expectations()
         self._subjects.add_to(expectations, self._account.created)
-        return msgspec.structs.replace(result, unexplained=troubles, expectations=expectations)
+        return msgspec.structs.replace(
+            result, unexplained=troubles, remarks=tuple(self._account.remarks), expectations=expectations
+        )
 
     def _idle(self) -> str:
         """Return why a simulated run tested too little to count, such as too few faults or operations; else ""."""

@@ -1,4 +1,4 @@
-"""Finds the variables of the user's modules and classes that change during a run.
+"""Finds the variables of the user's modules and classes that the nodes change during a run.
 
 All simulated processes share one interpreter. So such a variable is neither separate between processes, nor lost in a
 kill, and a seed may pass only for that reason. Nothing here calls code of the user: it compares builtin containers and
@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from itertools import chain, islice
 from pathlib import Path
 from types import GetSetDescriptorType
 from typing import Any, NamedTuple
 
+from zactor.account.troubles import Trouble
 from zactor.errors import is_own_file, is_own_module
 from zactor.sim.escapes import is_users_file
 
@@ -33,27 +34,66 @@ class SharedVariable(NamedTuple):
     file: str
     name: str
 
-    def names(self) -> set[str]:
-        """Return the names by which `allow` knows the variable."""
-        return {self.name, self.name.rpartition(".")[2], f"{Path(self.file).stem}.{self.name}"}
+    def trouble(self) -> Trouble:
+        """Return the trouble that the variable has outlived a process."""
+        what = f"the variable {self.name} in {Path(self.file).name} has changed, and no kill has reset it"
+        return Trouble(
+            sort="mistake",
+            kind=what,
+            what=what,
+            allow=(self.name, self.name.rpartition(".")[2], f"{Path(self.file).stem}.{self.name}"),
+            detail="simulated processes share the variables of modules and classes, and real ones do not; keep such "
+            "state in an actor",
+        )
 
 
 class VariableWatch:
-    """Takes a snapshot of all variables in the user's files, to which `changed` compares them."""
+    """Takes a snapshot of all variables in the user's files, and finds those that have changed since.
 
-    def __init__(self) -> None:
+    Clients and checks may share a variable, since no fault ends them. But a snapshot after each pass would be too slow.
+    So a variable is watched closely from the `look` that finds it changed up to the next one. Unless its next change
+    in that time is one of a client or a check, it counts as the nodes' variable.
+    """
+
+    def __init__(self, allow: Collection[str] = ()) -> None:
+        self._allow = frozenset(allow)
         self._modules = {name: names for name, names in _modules() if _is_users(names.get("__file__"))}
         self._kept: list[object] = []  # no other object can get the identity of these
         # By module, and not by file: a file that is imported under two names has each variable twice.
         self._before = {(module, variable): self._snapshot(value) for module, variable, value in self._variables()}
+        self._is_of_nodes: dict[tuple[str, SharedVariable], bool] = {}  # for each variable that has changed
+        self.suspects: dict[tuple[str, SharedVariable], list[object]] = {}  # with their last snapshots
+
+    def look(self) -> None:
+        """Find the variables that are new or have changed."""
+        self.suspects = {}
+        for module, variable, value in self._variables():
+            key = module, variable
+            if key not in self._is_of_nodes and (snapshot := self._snapshot(value)) != self._before.get(key):
+                self._is_of_nodes[key] = True
+                if self._allow.isdisjoint(variable.trouble().allow):
+                    self.suspects[key] = snapshot
+
+    def blame(self, *, is_node: bool) -> None:
+        """Note who has just run, if that has changed one of the `suspects`."""
+        for key, snapshot in list(self.suspects.items()):
+            if self._snapshot(self._value_of(*key)) != snapshot:
+                self._is_of_nodes[key] = is_node
+                del self.suspects[key]
 
     def changed(self) -> list[SharedVariable]:
-        """Return the variables that are new or have changed. An object with several names has only the first."""
+        """Return the changed variables of the nodes. An object with several names has only the first."""
+        self.look()
         found: dict[object, SharedVariable] = {}
         for module, variable, value in self._variables():
-            if self._before.get((module, variable)) != self._snapshot(value):
+            if self._is_of_nodes.get((module, variable)):
                 found.setdefault(variable if type(value) in _SCALARS else id(value), variable)
         return list(found.values())
+
+    def _value_of(self, module: str, variable: SharedVariable) -> object:
+        name, _, attribute = variable.name.partition(".")
+        value = self._modules[module].get(name)
+        return _class_names(value).get(attribute) if attribute and issubclass(type(value), type) else value
 
     def _variables(self) -> Iterator[tuple[str, SharedVariable, object]]:
         for module, names in self._modules.items():

@@ -38,6 +38,7 @@ class TrialAccount:
         self.note_unread = self._account.note_unread
         self.close = self._account.close
         self.created = self._account.created
+        self.remarks = self._account.remarks
         self.failure: Trouble | None = None
 
     def note(self, record: Record) -> None:

@@ -27,7 +27,6 @@ from zactor.sim.heap import START_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.search.seed import search
 from zactor.sim.search.storm import CuePair
-from zactor.sim.shared_variables import SharedVariable, VariableWatch
 from zactor.sim.spinning import SPIN_WARNINGS
 from zactor.sim.tally import Tally
 from zactor.sim.world import Log
@@ -76,7 +75,6 @@ class SeedReport(msgspec.Struct, frozen=True):
     warning: str = ""
     long_run: SeedResult | None = None
     lack: str = ""
-    variables: tuple[SharedVariable, ...] = ()
 
 
 def name_of(seed: int) -> str:
@@ -90,7 +88,7 @@ def run_seed(
 ) -> SeedReport:
     """Run a seed, and find the place of its violation, if any.
 
-    `listen` and the recording get the long run, and then the short run that has failed, if one has.
+    `listen` and the recording get the long run, and then the later run that has failed, if one has.
     """
 
     def run_shown(plan: SeedPlan, tally: Tally | None = None) -> SeedResult:
@@ -103,14 +101,14 @@ def run_seed(
     depth = DEEPER if options.deeper_from is not None and number >= options.deeper_from else 1
     light_depth = LIGHT_DEEPER if options.lighter_from is not None and number >= options.lighter_from else 1
     with covering(topology, has_lines=options.has_lines) as coverage:
-        watch = VariableWatch()
         long_run = run_shown(long_plan, tally)
-        variables = tuple(watch.changed())
         outcome = search(topology, long_plan, long_run, depth, light_depth)
     plan = outcome.plan
-    if plan.short_run and (listen or options.kept):
-        if listen:
+    if plan is not long_plan and (listen or options.kept):
+        if listen and plan.short_run:
             listen((START_NS, "info", "search", "short_run", {"number": plan.short_run}))
+        elif listen:
+            listen((START_NS, "info", "search", "run_without_faults", {}))
         run_shown(plan)
     return SeedReport(
         plan=plan,
@@ -121,7 +119,6 @@ def run_seed(
         warning=outcome.warning,
         long_run=long_run,
         lack=outcome.lack,
-        variables=variables,
     )
 
 

@@ -34,6 +34,8 @@ def line_of(result: SeedResult, troubles: Iterable[Trouble] | None = None) -> st
     head += f"  {faults:>3} {plural(faults, 'fault')}, {counted(kinds, 'class', 'classes')} acted"
     if result.short_run:
         head += f", in short run {result.short_run}"
+    elif result.is_faultless:
+        head += ", in the run without faults"
     elif result.short_runs:
         head += f"; {counted(result.short_runs, 'short run')}"
     lines = [head, reason_of(result)] if result.because else [head]

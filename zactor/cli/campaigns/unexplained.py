@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from pathlib import Path
+from itertools import islice
 
 from msgspec.structs import replace
 
 from zactor.account.expectations import Expectations
 from zactor.account.troubles import KINDS_MAX, Trouble
-from zactor.cli.common import say, shown
+from zactor.cli.common import say
 from zactor.sim.runner import SeedResult
 from zactor.sim.seen import UNEXPLAINED
-from zactor.sim.shared_variables import SharedVariable
 from zactor.topology.trials import Trial
-from zactor.values.phrases import counted, first_few
+from zactor.values.phrases import counted
 
 SHOWN_MAX = 20
 """The most kinds of trouble that a campaign prints. `--json` has the others, too."""
 
-VARIABLES_MAX = 5
+REMARKS_MAX = 8
 
 
 class CampaignAccount:
@@ -30,10 +29,12 @@ class CampaignAccount:
         self._expectations = Expectations()
         self._kinds: dict[str, Trouble] = {}
         self._seeds = 0  # those with a trouble
-        self._has_named_variables = False
+        self._remarks: dict[str, Trouble] = {}  # the first of each kind
 
     def add(self, result: SeedResult) -> None:
         """Add the expectations of a seed. One that has failed may have ended before it could meet them."""
+        for each in result.remarks[: KINDS_MAX - len(self._remarks)]:
+            self._remarks.setdefault(each.kind, each)
         if result.expectations:
             expectations = result.expectations
             self._expectations.merge(replace(expectations, lacks=()) if result.has_failed else expectations)
@@ -59,20 +60,13 @@ class CampaignAccount:
                 new += [each] if len(self._kinds) <= SHOWN_MAX else []
         return new
 
-    def note_variables(self, variables: Iterable[SharedVariable]) -> None:
-        """Say once that variables outside of actors have changed, unless the trial allows them."""
-        names = []
-        for each in variables:
-            allowed = each.names().intersection(self._trial.allow)
-            self._expectations.used |= allowed
-            names += [] if allowed else [f"{each.name} in {shown(Path(each.file))}"]
-        if names and not self._has_named_variables:
-            self._has_named_variables = True
-            say(
-                f"state outside of actors has changed: {first_few(names, VARIABLES_MAX)}. The simulator neither "
-                "separates the variables of modules and classes between processes, nor loses them in a kill. If that "
-                "does no harm, as with a cache, add the variable to the list `allow` under `sim`"
-            )
+    def _remark_lines(self) -> Iterator[str]:
+        """Yield what the runs without faults have shown, and what may be meant, under its heading."""
+        if self._remarks:
+            yield "without faults, and perhaps meant:"
+        yield from (f"  {each.sentence()}" for each in islice(self._remarks.values(), REMARKS_MAX))
+        if len(self._remarks) > REMARKS_MAX:
+            yield f"  and {len(self._remarks) - REMARKS_MAX} more, which --json has"
 
     def say_unused(self) -> None:
         """Name the entries of `allow` that have allowed nothing. Their trouble may be rare, so that fails nothing."""
@@ -80,7 +74,8 @@ class CampaignAccount:
             say(f"sim.allow: {sentence}")
 
     def last_lines(self, seeds: int) -> Iterator[str]:
-        """Yield the line that repeats the count of the troubles, if there are any."""
+        """Yield the remarks, and the line that repeats the count of the troubles, if there are any."""
+        yield from self._remark_lines()
         if self._kinds:
             hidden = f" ({SHOWN_MAX} are shown; --json has more)" if len(self._kinds) > SHOWN_MAX else ""
             at_least = "at least " if len(self._kinds) == KINDS_MAX else ""

@@ -7,12 +7,11 @@ import logging
 import sys
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
-from types import FrameType
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from zactor.kernel.cell import Cell
 from zactor.kernel.events import stamps
-from zactor.kernel.scheduler import Kernel
+from zactor.kernel.scheduler import turning_cell
 from zactor.values.event_names import with_key
 
 Write: TypeAlias = Callable[[str, str, dict[str, Any]], None]
@@ -98,13 +97,10 @@ class InTurns:
         self.echoes = echoes
 
     def writer(self) -> Write | None:
-        """Return a writer for the actor whose turn is on the call stack. A simulation has too many kernels to ask."""
-        frame: FrameType | None = sys._getframe()
-        while frame is not None and frame.f_code is not Kernel.take_turn.__code__:
-            frame = frame.f_back
-        if frame is None:
+        """Return a writer for the actor whose turn is on the call stack."""
+        cell = turning_cell()
+        if cell is None:
             return None
-        cell: Cell = frame.f_locals["cell"]
         kernel = cell.kernel
 
         def write(level: str, event: str, fields: dict[str, Any]) -> None:

@@ -7,6 +7,7 @@ the same outcome on every computer. A failure counts if an ordinary run of its p
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.sim.bounds import tiny
 from zactor.sim.escapes import guarded
+from zactor.sim.faultless.course import load_after
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.light.run import lack_of, light_bounds
 from zactor.sim.runner import CHECK_FAILED, SeedPlan, SeedResult
@@ -54,7 +56,7 @@ Failed = tuple[SeedPlan, SeedResult]
 
 
 class SeedOutcome(NamedTuple):
-    """The run that stands for a seed: a short run that has failed, or else the long run.
+    """The run that stands for a seed: a later run that has failed, or else the long run.
 
     `reached` is of all short runs. `warning` says why these have ended early, if they have. `lack` says why they were
     no light runs, if some were not.
@@ -72,10 +74,32 @@ def search(
 ) -> SeedOutcome:
     """Go on from the plan and the result of a seed's long run, with `depth` times the usual budget.
 
-    `light_depth` replaces `depth` for light runs. A topology with a `nemesis` gets no short runs.
+    `light_depth` replaces `depth` for light runs. A topology with a `nemesis` gets no short runs. The run without
+    faults comes last, so that it changes no other run.
     """
-    if topology.nemesis or result.has_failed:
+    if result.has_failed:
         return SeedOutcome(plan, result)
+    outcome = SeedOutcome(plan, result) if topology.nemesis else _search(topology, plan, result, depth, light_depth)
+    if outcome.result.has_failed:
+        return outcome
+    plan = replace(plan, faults=(), load=load_after(plan.seed, result.events))
+    found = runner.run(topology, plan)
+    before = outcome.result
+    expectations = before.expectations or Expectations()
+    expectations.merge(replace(found.expectations or Expectations(), lacks=()))
+    if found.has_failed:
+        outcome = outcome._replace(plan=plan, result=replace(found, short_runs=before.short_runs))
+    troubles = _first_of_each_kind(outcome.result.unexplained, (*before.unexplained, *found.unexplained))
+    result = replace(outcome.result, unexplained=troubles, remarks=found.remarks, expectations=expectations)
+    return outcome._replace(result=result)
+
+
+def _first_of_each_kind(first: Sequence[Trouble], further: Iterable[Trouble]) -> tuple[Trouble, ...]:
+    kinds = {each.kind for each in first}
+    return merged((*first, *(each for each in further if each.kind not in kinds)))
+
+
+def _search(topology: Topology, plan: SeedPlan, result: SeedResult, depth: int, light_depth: int | None) -> SeedOutcome:
     runs = _ShortRuns(topology, plan, result)
     budget = result.events * BUDGET_PERCENT // 100
     warning = ""
@@ -96,8 +120,7 @@ def search(
     elif result.has_ended and result.verdict == "idle" and runs.count_together():
         result = replace(result, verdict="ok", because="")
     own = result.unexplained if failed is not None else ()  # the trouble that has failed a run stays the first
-    further = (each for each in runs.troubles.values() if all(each.kind != known.kind for known in own))
-    troubles = merged((*own, *further))
+    troubles = _first_of_each_kind(own, runs.troubles.values())
     result = replace(result, short_runs=runs.count, unexplained=troubles, expectations=runs.expectations)
     return SeedOutcome(plan, result, frozenset(runs.reached), warning, runs.lack)
 

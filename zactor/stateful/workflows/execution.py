@@ -230,6 +230,15 @@ class Execution:
         elif promise.waiters and promise.due_ns != NO_TIME:
             assert has_time, "each awaited time will come"
 
+    def outside_wait(self) -> tuple[str | None, str]:
+        """Return the arguments of `Witness.run_waits`: the signals that alone can wake the run, and where it waits."""
+        awaited = [each for each in self.open.values() if each.waiters]
+        if any(each.command.sort != RECEIVE or each.due_ns != NO_TIME for each in awaited):
+            return None, ""
+        signals = sorted({wire.rpartition(".")[2] for each in awaited for wire in each.wires})
+        places = () if signals else self.loop.places_of(list(self.loop.tasks.values()))
+        return " or ".join(signals), ", ".join(places)
+
     # --- turns
     def replay(self, rows: Iterable[bytes], *, is_end: bool = False) -> None:
         """Go through a history, or with `is_end` through the last row of an ended run. Raises `RunDiffers`."""

@@ -1,0 +1,120 @@
+"""The course of a run without faults: the clients work and are stopped, and the system must come to rest.
+
+A kill erases the evidence of a leak, and a fault explains any timeout. So only this run can show a system that falls
+behind, or work that always fails. `rest.py` and `outcomes.py` have these two rules.
+
+Most systems are healthy, and for them the run must be cheap. So the clients' time is doubled only while something looks
+wrong, and a trouble is reported only after the whole time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import msgspec
+from msgspec.structs import replace
+
+from zactor.account.troubles import Trouble
+from zactor.kernel.scheduler import Kernel
+from zactor.sim.faultless.outcomes import OutcomeWitness
+from zactor.sim.faultless.rest import Inventory, growing, holdings_of, unfinished_in
+from zactor.sim.heap import SECOND_NS
+from zactor.sim.seen import ClientHistory
+from zactor.sim.world import Simulation
+
+FIRST_LOOK_NS = SECOND_NS // 10
+LOOK_NS_MAX = 2 * SECOND_NS
+"""The time between two looks at a system that comes to rest is doubled, from the first of these times to the second."""
+
+EVENTS_MIN = 5000
+"""The clients may work for as many events as the long run has had, and at least for so many."""
+
+HALVINGS = 3
+
+WHOLE_EVERY = 10
+"""In one of so many seeds the clients work for the whole time in any case, which shows slow leaks and rare work."""
+
+GoOn = Callable[[int, Callable[[], bool] | None], None]
+"""Lets so many nanoseconds pass, or fewer once the function returns True."""
+
+
+class ClientLoad(msgspec.Struct, frozen=True):
+    """How long the clients work without faults: for so many events, or for the plan's `for_ns` if that ends earlier.
+
+    If nothing looks wrong, they stop after a part of that, which is halved `halvings` times.
+    """
+
+    events: int
+    halvings: int = 0
+
+
+def load_after(seed: int, long_events: int) -> ClientLoad:
+    """Return the load of the seed whose long run has had so many events."""
+    return ClientLoad(max(long_events, EVENTS_MIN), 0 if seed % WHOLE_EVERY == 1 else HALVINGS)
+
+
+class FaultlessCourse:
+    """Drives one run without faults. Call `work`, end the clients, and then call `rest`."""
+
+    def __init__(self, sim: Simulation, history: ClientHistory, witness: OutcomeWitness, go_on: GoOn) -> None:
+        self._sim = sim
+        self._history = history
+        self._witness = witness
+        self._go_on = go_on
+        self._first = self._inventory()
+        self._half = self._first
+        self._began_s = self._now_s()
+        self._half_s = self._began_s
+        self._ended_s = self._began_s
+
+    def work(self, load: ClientLoad, for_ns: int, has_ended: Callable[[], bool]) -> None:
+        """Let the clients work for two equal spans of time. `has_ended` says whether all of them have returned."""
+        sim = self._sim
+        began_ns = sim.now_ns
+        events_max = sim.inputs() + (load.events >> load.halvings + 1)
+        self._go_on(for_ns >> load.halvings + 1, lambda: sim.inputs() >= events_max or has_ended())
+        last = self._inventory()
+        for _ in range(load.halvings + 1):
+            self._half = last
+            self._half_s = self._now_s()
+            self._go_on(sim.now_ns - began_ns, has_ended)
+            last = self._inventory()
+            if not any(each.sort != "remark" for each in self._findings(last)):
+                break
+        self._ended_s = self._now_s()
+
+    def rest(self, heal_ns: int) -> Iterator[Trouble]:
+        """Wait at most `heal_ns` for the system's rest, and yield the troubles and the remarks."""
+        sim = self._sim
+        end_ns = sim.now_ns + heal_ns
+        look_ns = FIRST_LOOK_NS
+        since_ns = dict.fromkeys(unfinished_in(self._kernels()), sim.now_ns)
+        while True:
+            self._go_on(min(look_ns, end_ns - sim.now_ns), None)
+            look_ns = min(2 * look_ns, LOOK_NS_MAX)
+            unfinished = unfinished_in(self._kernels())
+            has_stayed = not since_ns.keys().isdisjoint(unfinished)
+            since_ns = {each: since_ns.get(each, sim.now_ns) for each in unfinished}
+            grown = list(growing(self._first, self._half, self._inventory()))
+            is_unsure = any(each.sort != "remark" for each in grown) or self._witness.awaits_more_attempts()
+            if sim.now_ns >= end_ns or not (has_stayed or is_unsure):
+                break
+        late = f" {heal_ns / SECOND_NS:g} s after the clients stopped"
+        old = {each.kind: each for key, each in unfinished.items() if sim.now_ns - since_ns[key] >= heal_ns // 2}
+        yield from (replace(each, what=each.what + late) for each in old.values())
+        yield from grown
+        yield from self._witness.failing_work(self._half_s)
+        yield from self._witness.silent_paths(self._began_s, self._half_s, self._ended_s)
+
+    def _findings(self, last: Inventory) -> Iterator[Trouble]:
+        yield from growing(self._first, self._half, last)
+        yield from self._witness.failing_work(self._half_s)
+
+    def _inventory(self) -> Inventory:
+        return Inventory(self._history.calls.total(), holdings_of(self._kernels()))
+
+    def _kernels(self) -> list[Kernel]:
+        return [world.kernel for name, world in self._sim.processes.items() if world.up and name[0] != "@"]
+
+    def _now_s(self) -> float:
+        return self._sim.now_ns / SECOND_NS
