@@ -70,6 +70,17 @@ MAILBOX_MAX = 1_000_000
 """Most messages that a mailbox can be set to hold."""
 
 
+STORED_KINDS = {"paxos.proposer": "paxos.replica"}
+"""The shipped kinds that stored data has under another name: a state always, and a release or a backup maybe."""
+
+_PRESENT_KINDS = {stored: kind for kind, stored in STORED_KINDS.items()}
+
+
+def _take_present_kind(spec: NodeSpec | Instance) -> None:
+    if spec.kind in _PRESENT_KINDS:
+        msgspec.structs.force_setattr(spec, "kind", _PRESENT_KINDS[spec.kind])
+
+
 class Restart(msgspec.Struct, frozen=True, kw_only=True):
     """The `restart` settings of a node. The defaults are the same as in `Supervision`."""
 
@@ -252,6 +263,9 @@ class Instance(msgspec.Struct, frozen=True):
     dropped_fields: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The stored fields that a return to older code has given up, such as `shop:Paid.currency`."""
 
+    def __post_init__(self) -> None:
+        _take_present_kind(self)
+
     @property
     def stop_timeout_ns(self) -> int:
         """How long this instance may work off its mail and run `on_stop`."""
@@ -372,6 +386,10 @@ class Topology(msgspec.Struct, frozen=True):
     """The written settings for the clock actor of each process, such as `step_max`."""
     liveness_timeout_ns: int = 0
     """The silence of a process after which its pod fails the liveness probe; 0 for never."""
+
+    def __post_init__(self) -> None:
+        for node in self.nodes.values():  # not in `NodeSpec`, which also holds the unchecked kind of a file
+            _take_present_kind(node)
 
     @property
     def instances(self) -> list[Instance]:

@@ -7,18 +7,15 @@ each entity checks at its activation. They depend on whether the node is keyed, 
 from __future__ import annotations
 
 from zactor.storage.statefolder import DURABLE
-from zactor.topology.model import Instance, NodeSpec
+from zactor.topology.model import STORED_KINDS, Instance, NodeSpec
 
 COPIES = "@copies"
 KEYED = "@keyed:"
 
-_STORED_KINDS = {"paxos.proposer": "paxos.replica"}
-"""The shipped kinds whose state is stored under another name than that of the kind."""
-
 
 def stored_name(kind: str) -> str:
     """Return the name under which a kind's state is stored."""
-    return _STORED_KINDS.get(kind, kind)
+    return STORED_KINDS.get(kind, kind)
 
 
 def state_kind(spec: NodeSpec | Instance) -> str:

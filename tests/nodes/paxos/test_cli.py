@@ -10,11 +10,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from ruamel.yaml import YAML
 
 from nodes.paxos.cli import roles_of
 from tests.live.running import Launched, eventually, private_runtime, tried, zactor
+from zactor import UserError
+from zactor.topology.model import Topology
+from zactor.topology.read import read
 
 pytestmark = pytest.mark.live
 
@@ -133,6 +137,23 @@ def test_a_leader_that_reconfigure_has_left_out_is_not_listed_as_an_acceptor(gro
 @pytest.mark.parametrize(("role", "doing"), [("leader", "leader"), ("scout", "candidate")])
 def test_a_leader_or_scout_need_not_be_an_acceptor(role: str, doing: str) -> None:
     assert roles_of(role, has_all_roles=True, is_acceptor=False) == f"proposer, learner ({doing})"
+
+
+def test_only_a_stored_topology_may_have_the_kind_paxos_replica(tmp_path: Path) -> None:
+    text = """
+        name: roles
+        nodes:
+          acceptor: {kind: paxos.acceptor, links: {acceptors: acceptor, peers: kv}}
+          kv: {kind: paxos.proposer, links: {acceptors: acceptor, peers: kv}, settings: {machine: kv.store}}
+    """
+    topology = read(textwrap.dedent(text), tmp_path / "t.yaml")
+    content = msgspec.json.encode(msgspec.structs.replace(topology, text=""))
+
+    stored = msgspec.json.decode(content.replace(b"paxos.proposer", b"paxos.replica"), type=Topology)
+
+    assert msgspec.json.encode(stored) == content
+    with pytest.raises(UserError, match=r"there is no kind 'paxos\.replica'"):
+        read(textwrap.dedent(text).replace("paxos.proposer", "paxos.replica"), tmp_path / "t.yaml")
 
 
 def test_a_proposer_stores_its_state_under_the_kind_paxos_replica(tmp_path: Path) -> None:
