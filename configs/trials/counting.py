@@ -17,7 +17,7 @@ FLOODS, FLOOD_BYTES = 26, 3 << 20
 """A burst: so many streams at once, each with an item of this size. Their reader falls behind at 16 MiB."""
 
 PAUSES_S = (0.0, 2.0, 2.5)
-"""Times for which the reader of a burst takes no large item. Faults then meet a reader that is behind."""
+"""Times for which the reader of a burst takes no item."""
 
 AGE_MAX = 8
 """Seconds after which a handler has surely outlived its reader: that has left, or was found silent, long before."""
@@ -141,23 +141,6 @@ def no_handler_is_left(actors: Mapping[str, Actor]) -> str | None:
     return f"handlers of {', '.join(busy)} still run" if busy else None
 
 
-def workers_wait_for_their_readers(actors: Mapping[str, Actor]) -> str | None:
-    for name, actor in actors.items():
-        if isinstance(actor, Counter):
-            for link, reader in actor._cell.kernel.backlogs.readers.items():
-                if reader.unsent_bytes > reader.behind_bytes + 2 * FLOOD_BYTES:
-                    return f"{name} has gone on, though {reader.unsent_bytes} bytes wait for {link.process}"
-    return None
-
-
-workers_wait_for_their_readers.is_local = True  # type: ignore[attr-defined]
-
-
-def nobody_waits_for_a_reader(actors: Mapping[str, Actor]) -> str | None:
-    waiting = [name for name, actor in actors.items() if actor._cell.deferred is not None]
-    return f"{', '.join(waiting)} still put off work for a reader" if waiting else None
-
-
 class Reader(Workload):
     """Reads one stream after the other: from a worker, through the balancer, or through both and a repeater."""
 
@@ -185,7 +168,7 @@ class Reader(Workload):
         operation = self.invoke(function, FLOODS)
         streams = [self.stream(getattr(self, function), Flood(), timeout_s=3) for _ in range(FLOODS)]
         until_ns = self.now_ns() + 2 * READ_NS
-        await self._pause_reading(self.rng.choice(PAUSES_S))
+        await self.pause_reading(self.rng.choice(PAUSES_S))
         try:
             while streams and self.now_ns() < until_ns:
                 got = [(number.index, len(number.filler)) async for number in streams[0]]
@@ -202,14 +185,9 @@ class Reader(Workload):
             for stream in streams:
                 stream.close()
 
-    async def _pause_reading(self, seconds: float) -> None:
-        """Leave large items at their senders, as a gateway with slow callers does."""
-        backlogs = self._cell.kernel.backlogs
-        backlogs.pause(True)
-        try:
-            await self.sleep(seconds)
-        finally:
-            backlogs.pause(False)
+    async def pause_reading(self, seconds: float) -> None:
+        """Take no item for a while."""
+        await self.sleep(seconds)
 
     def _order(self) -> tuple[Count, int | None]:
         """Draw a message, and the number of items after which the reader leaves."""

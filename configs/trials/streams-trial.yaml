@@ -19,6 +19,6 @@ sim:
   clients: 4
   for: 20s
   without: [slow_disk, full_disk, fail_sync, misdirect]
-  sometimes: [stream_broken, stream_not_begun, reader_left, worker_gone, reader_behind, burst_read]
-  judges: [./counting.py:no_handler_outlives_its_reader, ./counting.py:workers_wait_for_their_readers]
-  settles: [./counting.py:no_handler_is_left, ./counting.py:nobody_waits_for_a_reader]
+  sometimes: [stream_broken, stream_not_begun, reader_left, worker_gone, burst_read]
+  judges: [./counting.py:no_handler_outlives_its_reader]
+  settles: [./counting.py:no_handler_is_left]

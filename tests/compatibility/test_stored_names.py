@@ -23,9 +23,11 @@ from zactor.errors import Failure, is_own_module
 from zactor.message import Message
 from zactor.recording.objects import find_class
 from zactor.recording.values import extension, freeze, thaw
+from zactor.sim.bounds import constant_of
 from zactor.stateful.durable.stored_errors import StoredError, error_from, stored_error
 from zactor.stateful.introspection.step_functions import RealCall
-from zactor.stored_names import PRESENT_PATHS, STORED_PATHS, stored_name_of
+from zactor.stored_names import PRESENT_PATHS, STORED_PATHS, WRITTEN_PATHS, stored_name_of
+from zactor.topology.trial_reader import bound_tables
 from zactor.values.changes import are_current, classes_named_in, shapes_of
 from zactor.values.classes import class_named
 from zactor.values.stored import dumps, loads
@@ -88,6 +90,15 @@ def test_each_name_that_a_release_has_written_leads_to_its_class():
     assert [each for each in aliases if class_named(*each) not in storable] == []
     assert [each for each in aliases if find_class(*each) is not class_named(*each)] == []
     assert class_named("zactor.statemachine", "Told") is zactor.replication.WatchAnswer
+
+
+def test_each_bound_that_a_bundle_may_name_has_a_row():
+    bounds = [bound for table in bound_tables().values() for bound in table]
+    modules = {constant_of(bound)[0].__name__ for bound in bounds}
+
+    assert modules - STORED_PATHS.keys() == set()
+    assert {bound.rpartition(".")[0] for bound in bounds} - PRESENT_PATHS.keys() - WRITTEN_PATHS.keys() == set()
+    assert constant_of("zactor.replication.sessions.PART_SIZE")[0].__name__.endswith(".session_records")
 
 
 def test_no_wire_name_changes_and_each_new_one_is_noted(golden):

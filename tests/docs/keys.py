@@ -275,9 +275,9 @@ KEYS: dict[str, dict[str, Key]] = {
             "-",
         ),
         "bounds": Key(
-            "bounds: {zactor.storage.journal.READ_SIZE: [100, 1000]}",
-            "Lists of [tiny values](simulation-rules.md#tiny-bounds) for zactor's internal bounds. Seeds with an even "
-            "number choose from these lists.",
+            "bounds: {journals: tiny}",
+            "Tables of [tiny values](simulation-rules.md#tiny-bounds) for zactor's internal bounds. Seeds with an even "
+            "number choose from these values.",
             "-",
         ),
         "ppm": Key("ppm: 25", "The largest drift of a clock, in parts per million."),

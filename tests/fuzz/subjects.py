@@ -35,7 +35,7 @@ def _trial(name: str) -> str:
 _STREAM_UNITS = ("kernel/test_streams.py", "kernel/test_stream_peers.py", "kernel/test_backlogs.py")
 
 KERNEL = (
-    Trial("kernel/streams", _trial("streams"), stream_mutants.MUTANTS, _STREAM_UNITS),
+    Trial("kernel/streams", "tests/kernel/streams-trial.yaml", stream_mutants.MUTANTS, _STREAM_UNITS),
     Trial("kernel/tour", "configs/tour.yaml"),
     Simulation("kernel/versions", "tests.sim.versions"),
     SeededTests(

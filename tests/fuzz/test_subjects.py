@@ -15,8 +15,9 @@ TRIALS = [each for each in CAMPAIGNS if isinstance(each, Trial)]
 
 def test_each_trial_is_a_campaign() -> None:
     files = [*ROOT.glob("configs/**/*-trial.yaml"), *ROOT.glob("tests/**/*-trial.yaml")]
+    extended = {"configs/trials/streams-trial.yaml"}  # the campaign's own file includes it, and adds judges
 
-    assert {str(path.relative_to(ROOT)) for path in files} - {each.source for each in TRIALS} == set()
+    assert {str(path.relative_to(ROOT)) for path in files} - {each.source for each in TRIALS} == extended
     assert [each.source for each in TRIALS if not (ROOT / each.source).exists()] == []
 
 

@@ -9,5 +9,6 @@ from tests.support.trials import verdict_of
 pytestmark = pytest.mark.extra
 
 
-def test_a_seed_finds_nothing_wrong() -> None:
-    assert verdict_of("configs/trials/streams-trial.yaml", 3) == ("ok", "")
+@pytest.mark.parametrize("folder", ["configs/trials", "tests/kernel"])
+def test_a_seed_finds_nothing_wrong(folder: str) -> None:
+    assert verdict_of(f"{folder}/streams-trial.yaml", 3) == ("ok", "")

@@ -13,6 +13,7 @@ import pytest
 from tests.docs.pages import PAGES
 from tests.support.own_classes import storable_classes
 from zactor.cli.api import PUBLIC_MODULES as PUBLIC
+from zactor.cli.examples import example_files
 
 ROOT = Path(__file__).parents[2]
 
@@ -48,6 +49,37 @@ def test_pages_examples_and_new_projects_import_only_public_names():
     texts["zactor new"] = "\n".join(each for each in templates if isinstance(each, str))
 
     assert {name: found for name, text in texts.items() if (found := private_imports(text))} == {}
+
+
+def private_uses(file):
+    """The dotted names of zactor in an example that are not public, and the private members that it reaches."""
+    text = file.read_text()
+    dotted = re.findall(r"(?<![\w./-])((?:zactor|nodes)(?:\.[a-z_]+)*)[.:]([A-Za-z_]\w*)", text)
+    found = [
+        f"{module}.{name}"
+        for module, name in dotted
+        if f"{module}.{name}" not in PUBLIC and "." in module
+        if not (module in PUBLIC and name in importlib.import_module(module).__all__)
+    ]
+    if file.suffix == ".py":
+        members = [each for each in ast.walk(ast.parse(text)) if isinstance(each, ast.Attribute)]
+        own = {each.attr for each in members if isinstance(each.ctx, ast.Store)} | set(re.findall(r"def (\w+)", text))
+        own |= set(re.findall(r"^ +(_\w+) ?[:=]", text, re.M))
+        found += [each.attr for each in members if re.match("_[a-z]", each.attr) and each.attr not in own]
+    return found
+
+
+def test_a_private_use_is_found(tmp_path):
+    file = tmp_path / "example.py"
+    file.write_text("# zactor.storage.journal.READ_SIZE, nodes.kv.Lock\nself._own = self._cell.kernel\nself._own\n")
+
+    assert private_uses(file) == ["zactor.storage.journal.READ_SIZE", "_cell"]
+
+
+def test_the_examples_that_zactor_hands_out_use_no_private_name():
+    files = example_files(ROOT / "configs")
+
+    assert {file.name: found for file in files if (found := private_uses(file))} == {}
 
 
 def test_each_error_that_the_manual_names_is_public():

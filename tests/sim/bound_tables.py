@@ -1,4 +1,4 @@
-"""The tables of tiny bounds in `configs/trials/bounds`, and where the source uses each bound.
+"""Where the source uses each tiny bound.
 
 The syntax trees are a second opinion: `zactor.sim.bounds` itself only matches patterns in the text.
 """
@@ -9,14 +9,9 @@ import ast
 import functools
 from collections.abc import Iterator
 from importlib.util import resolve_name
-from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.trials import ROOT
-from zactor.topology import source
-from zactor.topology.diagnostics import Diagnostics
-
-TABLES = ROOT / "configs" / "trials" / "bounds"
 
 
 class BoundUse(NamedTuple):
@@ -50,12 +45,6 @@ class BoundUse(NamedTuple):
         _, *formula, statement, _ = self.around
         is_formula = isinstance(statement, ast.Assign) and all(isinstance(each, ast.BinOp) for each in formula)
         return statement.targets[0].id if is_formula else ""
-
-
-def bounds_in(table: Path) -> dict[str, list[int]]:
-    """Return the rows of a table, without those that it includes."""
-    text = table.read_text()
-    return source.parse(text, Diagnostics(str(table), text)).plain()["sim"]["bounds"]
 
 
 def uses_of(bound: str) -> Iterator[BoundUse]:

@@ -12,12 +12,13 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from tests.sim.bound_tables import TABLES, bounds_in, uses_of
+from tests.sim.bound_tables import uses_of
 from tests.support.trials import ROOT
 from zactor.sim import runner
 from zactor.sim.bounds import constant_of, tiny
 from zactor.sim.runner import SeedResult
 from zactor.topology.read import load
+from zactor.topology.trial_reader import bound_tables
 
 pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
@@ -40,12 +41,12 @@ SEEDS = (2, 4, 6, 8)
 
 
 def test_each_table_has_trials() -> None:
-    assert {each.stem for each in TABLES.glob("*.yaml")} == TRIALS.keys()
+    assert bound_tables().keys() == TRIALS.keys()
 
 
 @pytest.mark.parametrize("table", TRIALS)
 def test_a_draw_reaches_each_use_of_a_bound_and_leaves_none_changed(table: str) -> None:
-    for bound, values in bounds_in(TABLES / f"{table}.yaml").items():
+    for bound, values in bound_tables()[table].items():
         uses = list(uses_of(bound))
         names = {(importlib.import_module(use.module), use.name) for use in uses}
         real = {each: getattr(*each) for each in names}
@@ -62,7 +63,7 @@ def test_a_draw_reaches_each_use_of_a_bound_and_leaves_none_changed(table: str) 
 
 
 def test_no_drawn_bound_is_computed_from_another_which_would_overwrite_it() -> None:
-    bounds = {bound for table in TABLES.glob("*.yaml") for bound in bounds_in(table)}
+    bounds = {bound for table in bound_tables().values() for bound in table}
 
     assert not bounds & {f"{use.module}.{use.computes}" for bound in bounds for use in uses_of(bound)}
 
@@ -115,7 +116,8 @@ class TinyRun(NamedTuple):
 @functools.cache
 def _topology(trial: str):
     name = f"{trial}-trial.yaml"
-    return load(next(iter([*ROOT.glob(f"configs/trials/{name}"), *ROOT.glob(f"tests/stateful/*/trial/{name}")])))
+    folders = ("tests/kernel", "configs/trials", "tests/stateful/*/trial")
+    return load(next(file for folder in folders for file in ROOT.glob(f"{folder}/{name}")))
 
 
 def _run(trial: str, seed: int, bounds: Mapping[str, int], watcher: TraceWatcher) -> SeedResult:
@@ -160,5 +162,5 @@ def acts(bound: str, trials: tuple[str, ...], seed: int) -> bool:
 @pytest.mark.extra
 @pytest.mark.parametrize("table", TRIALS)
 def test_a_trial_meets_each_bound_and_finds_nothing_wrong(table: str) -> None:
-    for bound in bounds_in(TABLES / f"{table}.yaml"):
+    for bound in bound_tables()[table]:
         assert any(acts(bound, TRIALS[table], seed) for seed in SEEDS), f"no trial meets {bound}"

@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 from msgspec.structs import replace
+from zactor.sim.search.set_up import has_set_up
 
 from tests.protocols.bugs import CORRECT, Case
 from zactor.cli.campaigns.summary import summary
@@ -16,7 +17,6 @@ from zactor.sim import runner
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.novelty import Novelty
 from zactor.sim.search.seed import search
-from zactor.sim.search.set_up import has_set_up
 from zactor.sim.search.short_runs import run_short
 from zactor.sim.shrink import shrink
 from zactor.topology.read import load

@@ -6,12 +6,12 @@ from functools import partial
 
 import pytest
 from msgspec.structs import replace
+from zactor.sim.search.rule import counting_run
 
 from zactor.cli.campaigns.campaign import Campaign
 from zactor.cli.campaigns.seeds import SeedReport
 from zactor.sim import runner
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS
-from zactor.sim.search.rule import counting_run
 from zactor.sim.search.seed import NEEDS_LONG_RUN, DoubtfulFailure, search
 from zactor.sim.world import Knobs
 from zactor.topology.read import load

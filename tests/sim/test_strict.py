@@ -7,13 +7,13 @@ from functools import partial
 
 import pytest
 from msgspec.structs import replace
+from zactor.sim.search.rule import counting_run
 
 from zactor.cli.main import run as zactor
 from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.search.outages import draw_outage
-from zactor.sim.search.rule import counting_run
 from zactor.sim.search.seed import search
 from zactor.topology.read import load
 from zactor.topology.trials import Fault

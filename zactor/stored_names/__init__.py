@@ -25,7 +25,7 @@ def _paths(table: dict[tuple[str, str], str]) -> dict[str, str]:
 
 PRESENT_PATHS = _paths(PLACES)
 STORED_PATHS = {present: stored for stored, present in PRESENT_PATHS.items()}
-_WRITTEN_PATHS = _paths(ALIASES)
+WRITTEN_PATHS = _paths(ALIASES)
 
 
 @functools.lru_cache(maxsize=4096)
@@ -47,7 +47,7 @@ def stored_path_of(kind: type) -> str:
 @functools.lru_cache(maxsize=4096)
 def present_name(module: str, name: str) -> tuple[str, str]:
     """Return the module and the qualified name that a stored class or function has today."""
-    return _translated(PRESENT_PATHS, *_translated(_WRITTEN_PATHS, module, name))
+    return _translated(PRESENT_PATHS, *_translated(WRITTEN_PATHS, module, name))
 
 
 def _translated(paths: dict[str, str], module: str, name: str) -> tuple[str, str]:

@@ -16,19 +16,19 @@ PLACES = {
     ("nodes.balancer.policies", "nodes.balancer.policies"): "consistent_hashing policy",
     ("nodes.entities", "nodes.entities"): (
         "blocks candidacy census committing condition copy copyfolder damage exchange fetching founder founding"
-        " giving heartbeats invariants leader_store offline patches pilot placement placement_file purges reclaiming"
-        " records recovery repair replica reports residue resizing reviews roster scrubbing sleeping steering table"
-        " verdicts"
+        " giving heartbeats invariants leader_store merging offline patches pilot placement placement_file purges"
+        " reclaiming records recovery repair replica reports residue resizing reviews roster scrubbing sleeping"
+        " steering storage table verdicts"
     ),
     ("nodes.entities.limit", "nodes.entities.limit"): "actor",
     ("nodes.files", "nodes.files"): "chunks cli cli_output invariants messages operations workload",
     ("nodes.files.chunkserver", "nodes.files.chunkserver"): (
-        "actor binding chain chunkfiles copying inventory segments segmentstore"
+        "actor binding chain chunkfiles copying inventory scrubbing segments segmentstore"
     ),
     ("nodes.files.clients", "nodes.files.clients"): (
         "chain_repair chunk_write cli_transfers client connect download fsck fsspec_deferred fsspec_file fsspec_fs"
         " fsspec_pairs localfiles metadata plans reader small_files splicing_user tar tar_checks transfers trees"
-        " trial_model"
+        " trial_model upload"
     ),
     ("nodes.files.metaserver", "nodes.files.metaserver"): (
         "actions actor comparing composing folder_snapshots health inodes join_choice known_servers leadership"
@@ -45,14 +45,14 @@ PLACES = {
     ("nodes.gateway.zeromq", "nodes.gateway.zeromq"): "actor protocol",
     ("nodes.hello", "nodes.hello"): "actor messages",
     ("nodes.kv", "nodes.kv"): (
-        "cli client connection export fenced judges leasejudge leases load locks models operations snapshots store"
-        " watches workload"
+        "backlog cli client connection export fenced items judges leasejudge leases load locks models operations"
+        " snapshots store watches workload"
     ),
     ("nodes.ntp", "nodes.ntp"): (
         "client clockfilter hosts leaps messages packet plot responder selection server skew stamper system workload"
     ),
     ("nodes.paxos", "nodes.paxos"): (
-        "acceptor actor ballots cli configs core decree leader member messages quorums storage workload"
+        "acceptor actor ballots cli configs core decree leader member messages quorums regrouping storage workload"
     ),
     ("nodes.paxos.lesson", "nodes.paxos.lesson"): "actors messages workload",
     ("nodes.ptp", "nodes.ptp"): "actor announce bmca delay foreign_master gateway leaps messages packet",
@@ -126,11 +126,11 @@ PLACES = {
     ("zactor.judges.transactions", "zactor.judges.transactions"): (
         "cycles graph isolation lists unread versions workload"
     ),
-    ("zactor.kernel", "zactor.kernel"): "addresses cell envelopes events hooks",
-    ("zactor.kernel.actors", "zactor.kernel.actors"): "awaiting dispatcher left_threads raised topology_stamp waits",
+    ("zactor.kernel", "zactor.kernel"): "addresses cell envelopes events hooks scheduler",
+    ("zactor.kernel.actors", "zactor.kernel.actors"): "awaiting dispatcher left_threads topology_stamp waits",
     ("zactor.kernel.asking", "zactor.kernel.asking"): "mapping numbered",
-    ("zactor.kernel.connections", "zactor.kernel.connections"): "fragments lane link loans rights",
-    ("zactor.kernel.delivery", "zactor.kernel.delivery"): "backlogs busy deferring peers",
+    ("zactor.kernel.connections", "zactor.kernel.connections"): "fragments lane link loans rights window",
+    ("zactor.kernel.delivery", "zactor.kernel.delivery"): "backlogs busy deferring peers release_check",
     ("zactor.kernel.formats", "zactor.kernel.formats"): "layouts matching reports type_tables wire work",
     ("zactor.kernel.queries", "zactor.kernel.queries"): "capacity describing descriptions",
     ("zactor.kernel.streaming", "zactor.kernel.streaming"): "stream_parts",
@@ -165,8 +165,9 @@ PLACES = {
     ("zactor.servers", "zactor.servers"): "replies stateful_routes",
     ("zactor.servers.http", "zactor.servers.http"): "connection readers rules server",
     ("zactor.sim", "zactor.sim"): (
-        "bundle damage disk escapes failure holding launcher network operator paths procedures programs runner"
-        " shared_variables shrink stand_ins stored_functions swarm tally targets timelines virtual waiting_steps world"
+        "bundle damage disk effects escapes failure holding launcher network operator paths procedures programs"
+        " runner shared_variables shrink stand_ins stored_functions swarm tally targets timelines virtual"
+        " waiting_steps world"
     ),
     ("zactor.sim.light", "zactor.sim.light"): "world",
     ("zactor.sim.search", "zactor.sim.search"): "adversary holds seed short_runs storm tactics weather",
@@ -458,14 +459,21 @@ ALIASES = {
     ("zactor.replication.member", "zactor.replication.regrouping"): "FollowNodes",
     ("zactor.replication.replica", "zactor.replication.replica"): "Change=PendingChange",
     ("zactor.replication.sessions", "zactor.replication.session_records"): (
-        "Changed Ended Founded Opened Own Part=SessionPart Recovered Rest SealedRest SessionPart Skipped"
+        "Changed Ended Founded Opened Own PART_SIZE Part=SessionPart Recovered Rest SealedRest SessionPart Skipped"
     ),
     ("zactor.replication.snapshots", "zactor.replication.snapshots"): "End=SnapshotTrailer",
     ("zactor.sim", "zactor.introspection"): "step_uses=source_uses",
     ("zactor.sim.disk", "zactor.sim.disk"): "Content=CachedFile",
     ("zactor.sim.runner", "zactor.sim.runner"): "Plan=SeedPlan Result=SeedResult",
     ("zactor.sim.search.seed", "zactor.sim.search.short_runs"): "ShortRun",
+    ("zactor.stateful.durable", "zactor.durability"): (
+        "client_sessions commits export journals outbox shell step_runner"
+    ),
+    ("zactor.stateful.entities", "zactor.entities"): "outboxes runtime shard timers",
     ("zactor.stateful.entities.routing", "zactor.stateful.entities.routing"): "routed=node_routes",
+    ("zactor.stateful.feeds", "zactor.durability.feeds"): "feed",
+    ("zactor.stateful.limits", "zactor.durability.permits"): "holder lines",
+    ("zactor.stateful.workflows", "zactor.workflows"): "driver",
     ("zactor.statemachine", "zactor.replication.statemachine"): "Told=WatchAnswer",
     ("zactor.topology", "zactor.topology"): "interfaces=facts",
     ("zactor.topology.model", "zactor.topology.model"): "Node=NodeSpec",

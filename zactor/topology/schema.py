@@ -214,6 +214,7 @@ def _written(annotation: Any) -> Any:
 
 def _sim() -> Schema:
     drawn = {"anyOf": [_COUNT, {"type": "array", "items": _COUNT}]}
+    tiny = {"anyOf": [{"const": "tiny"}, drawn]}
     path = {"between": {"type": "array"}, "delay": _DURATION, "bandwidth": _WORDS["bandwidth"]}
     down = _object({"at_most": _COUNT, "recovering": _TEXT}, ["at_most"])
     keys = {
@@ -242,7 +243,7 @@ def _sim() -> Schema:
         "ppm": {"type": "integer", "minimum": 1},
         "operators_every": _DURATION,
         "sharding": {"type": "object", "additionalProperties": _object({"copies": drawn, "shards": drawn})},
-        "bounds": {"anyOf": [{"const": "real"}, {"type": "object", "additionalProperties": drawn}]},
+        "bounds": {"anyOf": [{"const": "real"}, {"type": "object", "additionalProperties": tiny}]},
         "paths": {"type": "array", "items": _object(path, ["between"])},
         "settings": {"type": "object"},
         "operators": {"type": "object", "additionalProperties": {"type": "array", "items": {"enum": list(OPERATIONS)}}},

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from types import MappingProxyType
@@ -19,7 +20,7 @@ from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.topology.hosts import zone_of
 from zactor.topology.links import complaint
 from zactor.topology.model import REPLICA_COUNT_MAX, Host, NodeSpec
-from zactor.topology.source import SourceTree
+from zactor.topology.source import SourceTree, parse
 from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, DownLimit, Fault, FaultType, SteadyPath, Trial
 from zactor.topology.values import Values
 from zactor.units import parse_bandwidth, parse_duration
@@ -152,8 +153,15 @@ class TrialReader:
     def _bounds(self, tree: SourceTree, path: str) -> dict[str, tuple[int, ...]]:
         if tree.value == "real":  # replaces the table of an included file
             return {}
-        entries = self._values.mapping(tree, path)
-        return {name: self._choices(entry, join(path, name), 0, BOUND_MAX) for name, entry in entries.items()}
+        bounds: dict[str, tuple[int, ...]] = {}
+        for name, entry in self._values.mapping(tree, path).items():
+            if name not in bound_tables():
+                bounds[name] = self._choices(entry, join(path, name), 0, BOUND_MAX)
+            elif entry.value == "tiny":
+                bounds |= {bound: tuple(values) for bound, values in bound_tables()[name].items()}
+            else:
+                self._expected(entry.at, join(path, name), "tiny", entry.value)
+        return bounds
 
     def _choices(self, tree: SourceTree, path: str, first: int, last: int) -> tuple[int, ...]:
         """Read a number, or a list of numbers from which a seed draws one."""
@@ -379,3 +387,14 @@ def _read_fields(
             field, read = readers[key]
             fields[field] = read(entry, join(path, key))
     return fields
+
+
+@functools.cache
+def bound_tables() -> dict[str, dict[str, list[int]]]:
+    """Return the tables of tiny bounds that a trial can name, such as `kv`."""
+    file = Path(__file__).with_name("tiny_bounds.yaml")
+    text = file.read_text()
+    tree = parse(text, Diagnostics(str(file), text))
+    assert tree is not None
+    tables: dict[str, dict[str, list[int]]] = tree.plain()
+    return tables

@@ -1,23 +1,4 @@
 # Tiny values for the bounds of entities and workflows. Even seeds of the trials that include this file draw from them.
 include: [durable.yaml, raft.yaml]
 sim:
-  bounds:
-    nodes.entities.blocks.PIECE_BLOCKS: [1, 2]
-    nodes.entities.blocks.PORTION_ROWS: [1, 3]
-    nodes.entities.merging.ENTRIES_MAX: [8, 30]
-    nodes.entities.records.PART_SIZE: [100, 400]
-    nodes.entities.storage.WINDOW_SIZE: [100, 1000]
-    nodes.entities.table.FETCH_SIZE_MAX: [1, 500]
-    zactor.kernel.formats.wire.BUNDLED_BODY_BYTES: [8, 30]
-    zactor.kernel.formats.wire.BUNDLE_BYTES: [1, 50]
-    zactor.stateful.entities.outboxes.PAGE: [1, 2]
-    zactor.stateful.entities.outboxes.PAGE_SIZE: [1, 100]
-    zactor.stateful.entities.routing.node_routes.WINDOW: [2, 4]
-    zactor.stateful.entities.runtime.ACTIVE_SIZE_MAX: [1, 1000]
-    zactor.stateful.entities.shard.RECORD_SIZE: [1, 300]
-    zactor.stateful.entities.shard.TURN_MAX: [1, 2]
-    zactor.stateful.entities.shard.WAITING_MAX: [1, 3]
-    zactor.stateful.entities.timers.PAGE: [1, 2]
-    zactor.stateful.entities.timers.PAGE_ROWS: [1, 3]
-    zactor.stateful.workflows.driver.SHORT_TURNS: [0, 2]
-    zactor.stateful.workflows.driver.TURNS_MAX: [1, 2]
+  bounds: {entities: tiny}

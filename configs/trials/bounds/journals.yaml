@@ -1,5 +1,4 @@
 # Tiny values for the bounds of journals. Even seeds of the trials that include this file draw from them.
 include: kernel.yaml
 sim:
-  bounds:
-    zactor.storage.journal.READ_SIZE: [700, 4096]
+  bounds: {journals: tiny}
