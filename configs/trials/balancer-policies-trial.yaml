@@ -22,3 +22,4 @@ sim:
   judges: [./crowd.py:GoodWorkersAreUsed, balancer.requests_add_up, balancer.slips_are_harmless]
   allow:
     - RestartingWorker.work()  # this worker fails on purpose
+    - bad  # and never succeeds

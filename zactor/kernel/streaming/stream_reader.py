@@ -99,6 +99,11 @@ class StreamInflow:
         wire = message.name if message.__class__ is Opaque else message.wire
         return f"{wire} {format_id(self.wait.id)} to {self.wait.target and self.wait.target.name}"
 
+    @property
+    def has_got_items(self) -> bool:
+        """Whether any item has arrived."""
+        return self._items > 0
+
     def note_wrong_item(self, problem: Exception) -> None:
         """Tell the witness of the process, if any, that the reader cannot read an item."""
         if self.wait.target is not None:

@@ -13,14 +13,15 @@ from typing import Any, NamedTuple
 
 from zactor.account.troubles import Trouble, detail_of, node_of
 from zactor.account.witness import KernelWitness, Record, text_of
-from zactor.errors import Refused, is_own_module
+from zactor.errors import AskTimeout, Refused, is_own_module
 from zactor.judges.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 from zactor.kernel.actors.waits import timer_name
 from zactor.kernel.caller import watch_inputs, watch_results
-from zactor.kernel.cell import Cell, Mail, Wait, mails_of
+from zactor.kernel.cell import WITHDRAWN, Cell, Mail, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.hooks import InputPlace
 from zactor.kernel.scheduler import Kernel
+from zactor.kernel.streaming.stream_reader import StreamInflow
 from zactor.kernel.topics.publishing import Reach
 from zactor.message import parse_id
 from zactor.sim.faultless.rest import message_name
@@ -34,12 +35,14 @@ ATTEMPTS_MIN = 10
 SILENT_INTERVALS = 5
 """A message has fallen silent if it is missing for so many of its mean intervals."""
 
+CLIENTS = "the clients"
+
 KEYS_MAX = 1000
 """The most keys of a topic whose subscribers are looked up."""
 
 
 class WorkSort(NamedTuple):
-    """Alike work. `what` completes the words "no ...", and `name` allows the trouble."""
+    """Alike work. `what` completes the words "no ...", and `name` or `node` allows the trouble."""
 
     node: str
     what: str
@@ -102,19 +105,25 @@ class OutcomeWitness(KernelWitness):
                 _add_good(self._ends, _delivery(cell.name, name), self._now_s())
 
     def _on_result(self, wait: Wait) -> None:
-        node = node_of(wait.cell.name)
+        node = _node_or_clients(wait.cell.name)
         is_refusal = isinstance(wait.error, Refused)
-        if wait.target is not None and not (is_refusal and node[0] == "@"):  # a workload judges its refusals itself
+        if wait.target is not None:
             name = shown_name(wait.message)
-            sort = WorkSort(node, f"ask of {name} from {_shown(node)} to {node_of(wait.target.name)} succeeded", name)
+            is_internal = getattr(wait.message, "wire", "").startswith("$")
+            if is_internal or (is_refusal and node == CLIENTS):  # a workload judges its refusals itself
+                return
+            target = node_of(wait.target.name)
+            sort = WorkSort(target, f"ask of {name} from {node} to {target} succeeded", name)
         elif isinstance(wait.operation, Call | InThread):
             name = f"{getattr(wait.operation.function, '__name__', 'call')}()"
-            sort = WorkSort(node, f"call of {name} in {_shown(node)} succeeded", name)
+            sort = WorkSort(node, f"call of {name} in {node} succeeded", name)
         else:
             return
-        if wait.error is None:
+        is_timeout = isinstance(wait.error, AskTimeout)
+        has_items = isinstance(wait.reader, StreamInflow) and wait.reader.has_got_items
+        if wait.error is None or (has_items and not is_timeout):  # a reader may close its stream early
             _add_good(self._ends, sort, self._now_s())
-        else:
+        elif is_timeout or not wait.flags & WITHDRAWN:  # else the result was no longer needed
             detail = f"{type(wait.error).__name__}: {text_of(wait.error)}"
             _add_bad(self._ends, sort, self._now_s(), detail, may_be_meant=is_refusal or wait.target is None)
 
@@ -125,7 +134,7 @@ class OutcomeWitness(KernelWitness):
             self._functions[actor, fields["operation"]] = fields["function"]
         elif is_own and event in (ANSWERED, FAILED, UNKNOWN):
             function = self._functions.pop((actor, fields["operation"]), "")
-            sort = WorkSort("", f"{function} was answered", str(function))
+            sort = WorkSort(CLIENTS, f"{function} was answered", str(function))
             if event == ANSWERED:
                 _add_good(self._ends, sort, self._now_s())
             else:
@@ -175,7 +184,7 @@ class OutcomeWitness(KernelWitness):
                 sort="remark" if since and ends.may_be_meant else "failing_work",
                 kind=f"no {sort.what}",
                 what=f"no {sort.what}{since}, in {counted(ends.bad_count, 'attempt')} without faults",
-                allow=(sort.name,),
+                allow=(sort.name, sort.node),
                 actor=sort.node,
                 detail=detail_of(ends.detail),
             )
@@ -196,8 +205,8 @@ class OutcomeWitness(KernelWitness):
         """Return the counted ends, and those of the work whose end has no moment of its own."""
         found = {sort: copy.copy(ends) for sort, ends in self._ends.items()}
         for (actor, number), (message, at_s) in self._handled.items() if self._errors else ():
-            node = node_of(actor)
-            sort = WorkSort(node, f"{message} was handled by {_shown(node)} without an error", message)
+            node = _node_or_clients(actor)
+            sort = WorkSort(node, f"{message} was handled by {node} without an error", message)
             if (error := self._errors.get((actor, number))) is None:
                 _add_good(found, sort, at_s)
             else:
@@ -248,8 +257,8 @@ def _delivery(target: str, message: str) -> WorkSort:
     return WorkSort(node_of(target), f"{message} reached {node_of(target)}", message)
 
 
-def _shown(node: str) -> str:
-    return "the clients" if node[0] == "@" else node
+def _node_or_clients(actor: str) -> str:
+    return CLIENTS if actor[0] == "@" else node_of(actor)
 
 
 def _is_users(cell: Cell, mail: Mail, name: str) -> bool:

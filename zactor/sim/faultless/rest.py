@@ -98,8 +98,8 @@ def growing(first: Inventory, half: Inventory, last: Inventory) -> Iterator[Trou
             )
 
 
-def unfinished_in(kernels: Iterable[Kernel]) -> dict[tuple[str, int], Trouble]:
-    """Describe the messages that wait and the handlers that are no loops, by actor and id."""
+def unfinished_in(kernels: Iterable[Kernel]) -> dict[tuple[str, str, int], Trouble]:
+    """Describe the messages that wait and the handlers that are no loops, each by its sort, actor and id."""
     kernels = list(kernels)
     inflows = ((kernel, each) for kernel in kernels for each in kernel.streams.inflows.values())
     read = {each.wait.id for kernel, each in inflows if each.wanted_token in kernel.pending}  # their readers count
@@ -107,10 +107,10 @@ def unfinished_in(kernels: Iterable[Kernel]) -> dict[tuple[str, int], Trouble]:
     for cell in (cell for kernel in kernels for cell in kernel.cells.values()):
         for task in cell.tasks or ():
             if _is_for_client(task) and task.mail.id not in read:
-                found[cell.name, task.mail.id] = _open_handler(cell, task)
+                found["handler", cell.name, task.mail.id] = _open_handler(cell, task)
         if cell.waiting_count():
             backlog = _backlog(cell)
-            found |= {(cell.name, mail.id): backlog for mail in cell.waiting_mail()}
+            found |= {("message", cell.name, mail.id): backlog for mail in cell.waiting_mail()}
     return found
 
 
