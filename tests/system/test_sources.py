@@ -24,7 +24,6 @@ ALLOWED = {
     r"os\.fork\(": {  # each is reached only with `CAN_FORK`
         "zactor/cli/launch.py",
         "zactor/cli/replay_crashes.py",
-        "zactor/launchers/forkserver.py",
         "zactor/live/prepared.py",
         "zactor/plugins/apart.py",
     },

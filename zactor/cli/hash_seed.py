@@ -1,20 +1,20 @@
-"""Starts Python again with a fixed hash seed, for the commands that must repeat a simulated run.
+"""Starts zactor again with a certain hash seed, for the commands that repeat a run or record one in their own process.
 
 Python hashes texts and bytes differently in each process, so the order of a set differs, too. An actor that sends to
 `for peer in self.waiting` would give one seed another run in each process, and no bundle or replay would repeat it.
 The hash seed can only be set before Python starts.
 
-Real nodes keep their random hashes, which protect a gateway against colliding keys.
+The new Python runs zactor's own module. A script must not run twice: it may, for example, change the folder.
 """
 
 from __future__ import annotations
 
-import ast
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import NoReturn
 
-VARIABLE = "PYTHONHASHSEED"
+from zactor.system.hash_seed import VARIABLE, drawn_hash_seed
 
 _REPEATING = ("sim", "replay")
 
@@ -23,82 +23,39 @@ _READING = ("logs", "lost", "trace", "why", "view", "diagram", "diff")
 
 _PROGRAMS = ("zactor", "zactor.cli.main")
 
-_MODULES = ("zactor.__main__", "zactor.cli.main")
+_PROGRAM = "import os, sys; sys.path[:] = {path!r}; from zactor.cli import hash_seed, main; {statement}; main.command()"
 
-_NAMES_IN_SCRIPTS = frozenset(
-    ("zactor.cli.main", "command", "__name__", "sys", "argv", "exit", "re", "sub", "endswith", "removesuffix")
-)
-"""All names in the scripts that pip, uv and other installers write for an entry point."""
-
-_NAMES_IN_SET_UP = frozenset(
-    ("__future__", "annotations", "SystemExit", "__file__", "str", "os", "environ", "setdefault", "get")
-) | {
-    "path",
-    "insert",
-    "append",
-    "dirname",
-    "abspath",
-    "realpath",
-    "join",
-    "pathlib",
-    "Path",
-    "resolve",
-    "parent",
-    "parents",
-}
-"""The names with which a project's script sets the import path and the environment. It can do that twice."""
+flags: list[str] | None = None
+"""The flags with which Python can be started again, or None if a debugger or a user's program runs zactor."""
 
 
 def fix_hash_seed() -> None:
-    """Replace this process by the same command line with the hash seed 0, if it needs that and has no hash seed."""
+    """Replace this process by the same command with a hash seed, if it needs one and has none."""
+    global flags
     arguments = sys.argv[1:]
-    if os.name != "posix" or os.environ.get(VARIABLE) or sys.flags.ignore_environment:
+    if flags is not None or os.name != "posix" or sys.flags.ignore_environment:
         return
-    if not _repeats_a_run(arguments) or not _is_named_zactor(arguments):
+    words = sys.orig_argv[1 : -len(arguments)]
+    programs = [word for word in words if word[:1] != "-"]
+    if len(programs) != 1 or os.path.basename(programs[0]) not in _PROGRAMS:
         return
-    if _can_start_twice():
-        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], os.environ | {VARIABLE: "0"})  # noqa: S606
-    else:
-        sys.stderr.write(
-            f"zactor: warning: your script starts zactor without {VARIABLE}, so a run that depends on the order of a "
-            f"set will not repeat. Start the script with {VARIABLE}=0\n"
-        )
+    flags = [word.removesuffix("m") for word in words if word[:1] == "-" and word != "-m"]
+    if os.environ.get(VARIABLE):
+        return
+    command = arguments[0]
+    if command in _REPEATING or (command in _READING and any(word.endswith(".json") for word in arguments)):
+        restart("0", arguments, os.environ, sys.path)
+    elif command == "chaos" or (command == "up" and "--inline" in arguments):
+        restart(drawn_hash_seed(), arguments, os.environ, sys.path, is_inherited=False)
 
 
-def _repeats_a_run(arguments: Sequence[str]) -> bool:
-    command = arguments[0] if arguments else ""
-    return command in _REPEATING or (command in _READING and any(word.endswith(".json") for word in arguments))
-
-
-def _is_named_zactor(arguments: Sequence[str]) -> bool:
-    """Return whether the program has zactor's name. A debugger or a user's program must not be started twice."""
-    programs = [word for word in sys.orig_argv[1 : -len(arguments)] if word[:1] != "-"]
-    return len(programs) == 1 and os.path.basename(programs[0]) in _PROGRAMS
-
-
-def _can_start_twice() -> bool:
-    main = sys.modules["__main__"]
-    if (spec := getattr(main, "__spec__", None)) is not None:  # `python -m`, or a folder with a `__main__.py`
-        return spec.name in _MODULES
-    return _is_plain_script(getattr(main, "__file__", ""))
-
-
-def _is_plain_script(path: str) -> bool:
-    """Return whether a script only sets up and calls zactor. Another script may, for example, change the folder."""
-    try:
-        with open(path, encoding="utf-8") as file:
-            tree = ast.parse(file.read())
-    except (OSError, ValueError, SyntaxError):
-        return False
-    found = set()
-    variables = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Name) and node.id not in variables:
-            found.add(node.id)
-        elif isinstance(node, ast.Attribute):
-            found.add(node.attr)
-        elif isinstance(node, ast.alias):
-            found.add(node.name)
-        elif isinstance(node, ast.ImportFrom):
-            found.add(node.module or "")
-    return found <= _NAMES_IN_SCRIPTS | _NAMES_IN_SET_UP
+def restart(
+    seed: str, arguments: Sequence[str], variables: Mapping[str, str], path: list[str], *, is_inherited: bool = True
+) -> NoReturn:
+    """Replace this process by zactor with a hash seed and an import path. `is_inherited` keeps the variable set."""
+    assert flags is not None, "the caller has checked that"
+    statement = f"hash_seed.flags = {flags!r}" + ("" if is_inherited else f"; del os.environ[{VARIABLE!r}]")
+    program = _PROGRAM.format(path=path, statement=statement)
+    for stream in filter(None, (sys.stdout, sys.stderr)):
+        stream.flush()
+    os.execve(sys.executable, [sys.executable, *flags, "-c", program, *arguments], {**variables, VARIABLE: seed})  # noqa: S606

@@ -28,12 +28,13 @@ from zactor.debug.watch import ChangeWatch
 from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError
 from zactor.message import format_id
-from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, Recording, read, version_of
+from zactor.recording.file import HEAD_ABOUT, HEAD_INCARNATION, NothingRecorded, Recording, read, version_of
 from zactor.seams.seam import Seam
 from zactor.sim.effects import EffectGuard, effects_refused
 from zactor.sim.escapes import SimulationEscape, as_simulated
 from zactor.sim.held_open import held_open
 from zactor.supervision import Supervision
+from zactor.system.hash_seed import HASH_SEED, VARIABLE
 from zactor.values.text import did_you_mean, harmless, one_line
 from zactor.version import VERSION
 
@@ -66,10 +67,37 @@ class ReplayRequest(msgspec.Struct, frozen=True):
     """The folders whose files the actor may change."""
     escapes: list[str] = []
     """Gets the text of each call that the guard has stopped."""
+    can_restart: bool = False
+    """Whether the command can go on in a process with another hash seed: see `OtherHashSeed`."""
+    done: int = 0
+    """The number of recordings that earlier processes of this command have replayed."""
+    code: int = OK
+    """The exit code of those replays."""
 
     def change(self, message: Any) -> Any:
         """Return a copy of a message with the field values of `--set`."""
         return with_fields(message, self.changed_fields)
+
+
+class OtherHashSeed(Exception):
+    """The next recording needs a process with its hash seed. `done` and `code` are for its `ReplayRequest`."""
+
+    def __init__(self, seed: int, done: int, code: int) -> None:
+        super().__init__(seed)
+        self.seed = seed
+        self.done = done
+        self.code = code
+
+
+def check_hash_seed(request: ReplayRequest, recording: Recording, done: int = 0, code: int = OK) -> None:
+    """Raise `OtherHashSeed` if a recording was made with another hash seed, and the command can take that."""
+    if request.can_restart and (seed := _other_hash_seed(recording)) is not None:
+        raise OtherHashSeed(seed, done, code)
+
+
+def _other_hash_seed(recording: Recording) -> int | None:
+    seed: int | None = (recording.head[HEAD_ABOUT] or {}).get("hash_seed")
+    return None if seed == HASH_SEED else seed
 
 
 ENTITY_REPLAYS: Seam[Callable[[ReplayRequest], int]] = Seam("entity_replays")
@@ -300,6 +328,8 @@ def show_outcome(recording: Recording, outcome: ReplayOutcome, as_json: bool, fi
             sys.stdout.write(f"  {name:9} {harmless(value)}\n")
     if note := _release_note(recording):
         sys.stdout.write(f"{harmless(note)}\n")
+    if (seed := _other_hash_seed(recording)) is not None:
+        say(f"the order of a set may differ from the run, which had {VARIABLE}={seed}; set that variable")
     return code
 
 

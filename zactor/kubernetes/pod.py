@@ -296,7 +296,7 @@ async def drain(process: Process, topology: Topology, book: Callable[[], Book]) 
 
 def main() -> None:
     """Run the pod that the environment describes."""
-    prepared = ForkServer.forked()  # before any code of users is loaded
+    prepared = ForkServer.spawned()
 
     async def serve() -> None:
         given = inside(Path(sys.argv[1]))

@@ -20,6 +20,7 @@ from zactor.live import prepared
 from zactor.live.net.openfiles import raise_limit
 from zactor.live.prepared import SHARDS, source_of, state_of
 from zactor.plugins import shipped
+from zactor.system.hash_seed import VARIABLE, drawn_hash_seed
 from zactor.system.own_process import adopt_orphans, adopts_orphans
 from zactor.values.text import readable
 
@@ -27,6 +28,9 @@ _LIMITS = tuple(sorted({value for name, value in vars(resource).items() if name.
 
 _READ_AT_START = re.compile(r"(PYTHON|LD_|MALLOC_|GLIBC_|LC_|LANG|ZACTOR_|MSGPACK_|OPENSSL_).*|TZ|TZDIR|TMPDIR|HOME")
 """Variables that the loader, the C library, Python or zactor's imports read only once, so a fork cannot change them."""
+
+_HASH_SEED = drawn_hash_seed()
+"""The hash seed of all processes of this launcher or agent, unless the user sets the variable."""
 
 Variables = frozenset[tuple[str, str]]
 
@@ -59,21 +63,8 @@ class ForkServer:
         self.close.atexit = False  # the server notices the launcher's end by itself
 
     @classmethod
-    def forked(cls) -> ForkServer:
-        """Fork a server from this process, which must have one thread, no loop, and no code of users yet."""
-        here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        launcher = os.getpid()
-        source = source_of("zactor")
-        pid = os.fork()
-        if pid == 0:
-            prepared.forget_all_but(there)
-            prepared.serve(there, launcher)
-        there.close()
-        return cls(here, pid, source)
-
-    @classmethod
     def spawned(cls, variables: Iterable[tuple[str, str]] = ()) -> ForkServer:
-        """Start a server as a new Python: for a program that has threads or its own code, or to set these variables."""
+        """Start a server as a new Python, with these variables."""
         here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         source = source_of("zactor")  # taken before the import, so that later changes count as outdated
         with there:
@@ -146,12 +137,13 @@ def read_at_start(environment: Mapping[str, str]) -> Variables:
 def spawn(module: str, words: Sequence[str], streams: Sequence[int], environment: Mapping[str, str]) -> int:
     """Start a Python that runs a module, in a new session. Return the process id; the caller reaps the process."""
     stdin, stdout, stderr = streams
+    seed = {VARIABLE: environment.get(VARIABLE) or _HASH_SEED}
     process = subprocess.Popen(  # noqa: S603 - a module of ours
         [sys.executable, "-P", "-m", module, *words],
         stdin=stdin,
         stdout=stdout,
         stderr=stderr,
-        env=environment,
+        env={**environment, **seed},
         start_new_session=True,
     )
     process.returncode = 0  # else `Popen` would reap the process, too

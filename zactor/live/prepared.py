@@ -29,7 +29,6 @@ from zactor.live.exit import end_after
 from zactor.live.orphans import MARK, end_all, variable
 from zactor.plugins import registry, shipped
 from zactor.seams.seam import Seam
-from zactor.system.files import open_handles
 from zactor.system.own_process import die_with_parent, show_command_line
 from zactor.system.processes import command_line_of
 
@@ -51,24 +50,6 @@ SHARD_CODE: Seam[Callable[[], None]] = Seam("shard_code")
 
 class LauncherGone(BaseException):
     """The launcher has ended, or does not need this process any more."""
-
-
-def forget_all_but(channel: socket.socket) -> None:
-    """Detach this fork from the launcher: close all inherited files except `channel`, and begin a new session.
-
-    The standard streams then lead to /dev/null, and the script's folder is removed from `sys.path`.
-    """
-    with open(os.devnull, "r+b", buffering=0) as nothing:
-        for stream in range(STREAMS):
-            os.dup2(nothing.fileno(), stream)
-    # Not `os.closerange`: where Python has no close_range(2), it tries each number up to the limit, which may be 2**30.
-    for handle in open_handles():
-        if handle >= STREAMS and handle != channel.fileno():
-            with contextlib.suppress(OSError):  # the listing's own descriptor is closed already
-                os.close(handle)
-    os.setsid()
-    if not sys.flags.safe_path:
-        del sys.path[0]  # the folder of the command
 
 
 def serve(channel: socket.socket, launcher: int) -> NoReturn:

@@ -66,6 +66,7 @@ from zactor.recording.timeline import TimelineRecorder
 from zactor.recording.values import FUNCTIONS, NotRecordable, freeze, operation_digest, recent, unkept
 from zactor.recording.variables import frozen_variables
 from zactor.stored_names import stored_name_of
+from zactor.system.hash_seed import HASH_SEED
 from zactor.values.bulk import packed_alone
 from zactor.values.codec import encoded, packer, widened
 from zactor.version import VERSION
@@ -692,6 +693,7 @@ class Recorder:
                     self._kinds.setdefault(kernel.cells[each.name].kind, set()).add(each.name)
             code = [Code(sorted(nodes), handlers_of(kind), is_shipped(kind)) for kind, nodes in self._kinds.items()]
             about = without_secrets(about, self._kinds) | {"code": code, "python": sys.version.split()[0]}
+            about["hash_seed"] = HASH_SEED
             if self._machines:
                 about["machines"] = [(sorted(nodes), shapes_of(each)) for each, nodes in self._machines.items()]
         return encoded(((HEAD, FORMAT, kernel.process, kernel.incarnation, about, VERSION),))

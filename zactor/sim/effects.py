@@ -9,7 +9,6 @@ The stack says whose call it is: see `_callers_of`. `escapes.py` has the clocks 
 
 from __future__ import annotations
 
-import fcntl
 import functools
 import importlib
 import os
@@ -27,6 +26,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 from zactor.errors import is_own_file
 from zactor.sim.escapes import frames_of_program, is_package_data, is_users_file, noted_escape, place_of, programs
 from zactor.sim.simulated_thread import simulated_thread
+from zactor.system.files import path_of
 from zactor.topology.model import Topology
 
 _FILES: dict[str, tuple[tuple[int, int | None], ...]] = {
@@ -80,7 +80,6 @@ _RUNNERS = ("zactor.sim.stand_ins.", "zactor.loop.", "zactor.asyncio_actor.")
 """The modules that call any function for an actor, even `os.remove` itself."""
 
 _SQLITE_ATTACH = 24
-_F_GETPATH = 50  # of macOS
 
 _DEVICES = (os.devnull, "/dev/stdout", "/dev/stderr", "/dev/tty")
 
@@ -178,13 +177,6 @@ def effects_refused(guard: EffectGuard) -> Iterator[None]:
 def real_folders_of(topology: Topology) -> tuple[str, ...]:
     """Return the absolute paths of the folders that a trial allows."""
     return tuple(os.path.join(topology.folder, each) for each in (topology.sim.real_folders if topology.sim else ()))
-
-
-def path_of(descriptor: int) -> str:
-    """Return the path of an open file or folder."""
-    if not os.path.isdir("/proc/self/fd"):
-        return os.fsdecode(fcntl.fcntl(descriptor, _F_GETPATH, bytes(1024)).rstrip(b"\0"))
-    return os.path.realpath(f"/proc/self/fd/{descriptor}")
 
 
 def _changes_nothing(event: str, values: tuple[Any, ...]) -> bool:

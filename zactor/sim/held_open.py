@@ -20,8 +20,9 @@ from typing import Any
 
 from zactor.errors import is_own_file
 from zactor.introspection.heap import objects_of, parts_of
-from zactor.sim.effects import LOGGERS, EffectGuard, path_of
+from zactor.sim.effects import LOGGERS, EffectGuard
 from zactor.sim.escapes import is_users_file
+from zactor.system.files import open_handles, path_of
 
 _NOT_ENTERED = (*LOGGERS, "asyncio.", "_pytest.", "zactor.testing.")
 """The objects of these modules hold logs, the sockets that wake a loop, and all that a test uses."""
@@ -110,7 +111,7 @@ def _resource_of(value: Any) -> tuple[str, str]:
 
 
 def _writable_descriptors() -> Iterator[int]:
-    for descriptor in map(int, os.listdir("/dev/fd")):
+    for descriptor in open_handles():
         with suppress(OSError):  # that of the listing itself
             if fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE:
                 yield descriptor

@@ -22,6 +22,8 @@ from zactor.system.support import IS_LINUX
 if TYPE_CHECKING:
     import mmap
 
+_F_GETPATH = 50  # of macOS
+
 NO_WAIT: int = getattr(os, "RWF_NOWAIT", 0)
 """The flag that makes `read_at` fail unless the bytes are in the page cache; 0 if the system has no such flag."""
 
@@ -173,6 +175,15 @@ def read_at(handle: int, size_bytes: int, offset: int, flags: int) -> bytes | No
 def open_handles() -> list[int]:
     """Return the file descriptors of this process. The list includes the closed descriptor of the listing itself."""
     return [int(name) for name in os.listdir("/proc/self/fd" if IS_LINUX else "/dev/fd")]
+
+
+def path_of(handle: int) -> str:
+    """Return the path of an open file or folder."""
+    if IS_LINUX:
+        return os.path.realpath(f"/proc/self/fd/{handle}")
+    import fcntl
+
+    return os.fsdecode(fcntl.fcntl(handle, _F_GETPATH, bytes(1024)).rstrip(b"\0"))
 
 
 def open_count() -> int:

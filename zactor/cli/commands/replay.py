@@ -7,12 +7,14 @@ import os
 import pdb
 import sys
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 import typer
 
+from zactor.cli import hash_seed
 from zactor.cli.commands.logs import show_event
 from zactor.cli.commands.runs import recordings_of, run_folder, trace_command
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, RunOption, TopologyOption, say
@@ -22,7 +24,9 @@ from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.replaying import (
     ENTITY_REPLAYS,
     FED_SHOWN,
+    OtherHashSeed,
     ReplayRequest,
+    check_hash_seed,
     comparing,
     damage_lines,
     kind_for,
@@ -46,6 +50,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
+from zactor.live.arguments import taken_arguments
 from zactor.live.logs import as_logged
 from zactor.message import check_key, format_id, parse_id
 from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, read
@@ -58,6 +63,9 @@ from zactor.values.text import did_you_mean, harmless, one_line
 app = typer.Typer()
 
 OF_ACTOR = "messages, answers, timers, calls, writes and log events"
+
+_RESUME = "ZACTOR_REPLAY_RESUME"
+"""Gives the command, after its restart with another hash seed, the `done` and the `code` of its request."""
 
 
 @app.command()
@@ -165,6 +173,8 @@ def replay(
     if changes or stop_when is not None:
         wanted = ChangesWanted(changes, attributes or [], 0 if message is None else parse_id(message), stop_when)
         report = ChangeReport(node, where, wanted, trace_command(topology, folder, run), as_json=as_json)
+    done, code = map(int, os.environ.pop(_RESUME, "0 0").split())
+    variables, path = dict(os.environ), list(sys.path)  # a replay takes those of the recorded process
     with Project(topology, where, has_recorded_code=recorded_code) as project, contextlib.ExitStack() as stack:
         stack.callback(sys.settrace, None)
         request = ReplayRequest(
@@ -179,6 +189,9 @@ def replay(
             as_json=as_json,
             watch=None if report is None else report.watch,
             real_folders=tuple(each.absolute() for each in real_folders or ()),
+            can_restart=hash_seed.flags is not None,
+            done=done,
+            code=code,
         )
         if report is not None or (debugger and stop):
             stack.callback(setattr, sys, "breakpointhook", sys.breakpointhook)
@@ -186,6 +199,12 @@ def replay(
         replayed = FAILED
         try:
             replayed = _replay(request)
+        except OtherHashSeed as other:
+            replayed = other.code
+            if message is None or report is None or not report.watch.reported:
+                project.close()
+                variables[_RESUME] = f"{other.done} {other.code}"
+                hash_seed.restart(str(other.seed), taken_arguments, variables, path)
         finally:
             if replayed != OK and not as_json and project.has_other_code():
                 say("your files differ from the code that was recorded; replay that code with --recorded-code")
@@ -248,7 +267,9 @@ def _replay_silently(request: ReplayRequest, watch: ChangeWatch) -> int:
     """Replay once more for a watch, without what the first replay has printed already."""
     with open(os.devnull, "w") as nowhere, contextlib.redirect_stdout(nowhere), contextlib.redirect_stderr(nowhere):
         return _replay(
-            msgspec.structs.replace(request, on_log=_log_printer(None, as_json=False), stop_at=0, watch=watch)
+            msgspec.structs.replace(
+                request, on_log=_log_printer(None, as_json=False), stop_at=0, watch=watch, can_restart=False
+            )
         )
 
 
@@ -261,7 +282,11 @@ def _debug(request: ReplayRequest, found: WatchedInput) -> None:
     quiet = _log_printer(None, request.as_json)
     debugger = _new_debugger()
     sys.breakpointhook = partial(_break_once_begun, debugger)
-    _replay(msgspec.structs.replace(request, on_log=quiet, stop_at=NO_MESSAGE, debugger=debugger, watch=watch))
+    _replay(
+        msgspec.structs.replace(
+            request, on_log=quiet, stop_at=NO_MESSAGE, debugger=debugger, watch=watch, can_restart=False
+        )
+    )
 
 
 def _replay_all(request: ReplayRequest) -> int:
@@ -274,13 +299,14 @@ def _replay_all(request: ReplayRequest) -> int:
     as_json = request.as_json
     fields = LogFieldComparison(where, node, as_logged, is_entity=False)
     on_log = comparing(request.on_log, fields)
-    code: int | None = None
+    code = request.code if request.done else None
     stopped = False
     fed: list[str] = []
     count = 0
     incarnation = 0
     crashes = {each["incarnation"]: each for each in crashes_in(where, node) if each["node"] == node}
-    for recording in recordings_with(where, node):
+    for done, recording in islice(enumerate(recordings_with(where, node)), request.done, None):
+        check_hash_seed(request, recording, done, code or OK)
         if request.watch is not None and 0 < incarnation < recording.head[HEAD_INCARNATION] - 1:
             say(
                 f"the recordings before {recording.name} are gone, so the first listed change also includes the "
@@ -381,6 +407,7 @@ def _what_if(request: ReplayRequest, message: str) -> int:
                 break
     else:
         raise not_fed(node, message, fed, count)
+    check_hash_seed(request, recording)
     outcome = run_replay(trial.run, request)
     return show_what_if(recording, outcome, trial, trial.deeds, request.as_json)
 

@@ -198,7 +198,7 @@ def up(
     if isinstance(apart, int):
         raise typer.Exit(apart)
     # The fork server does its imports while this process reads the topology.
-    prepared = None if dry_run or inline or not CAN_FORK else ForkServer.forked()
+    prepared = None if dry_run or inline or not CAN_FORK else ForkServer.spawned()
     with contextlib.nullcontext() if inline else uncollected():
         kept_in = releases.home_with_releases(file, folder, set_ or ()) if back or accepted else None
         wanted = None if kept_in is None else releases.of_store(kept_in, set_ or (), goes_back=back)

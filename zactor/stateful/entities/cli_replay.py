@@ -15,6 +15,7 @@ from zactor.cli.common import FAILED, OK, say
 from zactor.cli.replaying import (
     ENTITY_REPLAYS,
     ReplayRequest,
+    check_hash_seed,
     comparing,
     damage_lines,
     kind_for,
@@ -59,9 +60,12 @@ def _each_stay(request: ReplayRequest) -> int:
     stays, code = _stays(where, address)
     fields = LogFieldComparison(where, address, as_logged, is_entity=True)
     trials: dict[type, EntityReplay] = {}  # with `--recorded-code`, each release has its own class
-    for name, group in itertools.groupby(stays, lambda stay: stay.recording):
+    code = max(code, request.code)
+    groups = enumerate(itertools.groupby(stays, lambda stay: stay.recording))
+    for done, (name, group) in itertools.islice(groups, request.done, None):
         own = list(group)
         head = read(where / name, head_only=True)
+        check_hash_seed(request, head, done, code)
         kind = kind_for(request, head, own[0].instance)[0]
         assert kind is not None, "its recording names the node"
         if kind not in trials:
@@ -130,6 +134,7 @@ def _what_if(request: ReplayRequest, message: str) -> int:
         start -= 1
     own = list(itertools.takewhile(lambda stay: stay.recording == first.recording, stays[start:]))
     head = read(request.where / first.recording, head_only=True)
+    check_hash_seed(request, head)
     kind = kind_for(request, head, first.instance)[0]
     assert kind is not None, "its recording names the node"
     trial = EntityWhatIf(wanted, request.change, request.node, request.on_log, request.stop_at, request.debugger)
