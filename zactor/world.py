@@ -435,7 +435,7 @@ class Replaying(Protocol):
     """Marks a world that replays a recording."""
 
     version: str
-    """The version of zactor that wrote the recording. 0.1.0 wrote none."""
+    """The version of zactor that wrote the recording. A recording may name none."""
 
 
 @runtime_checkable

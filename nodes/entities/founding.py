@@ -15,7 +15,7 @@ So two folders know of an open node before the node has data, and empty processe
 A process whose folder was lost could create a group for the second time. So the plan names one *start* of a process,
 which does its part once. If a start ends before that, the group is missing, and the founder begins again.
 
-With imported rows, or beside a process of zactor 0.3.0, there is no plan. The founder then creates all groups before it
+With imported rows, there is no plan. The founder then creates all groups before it
 draws the genesis, and they move to their places.
 """
 

@@ -357,7 +357,7 @@ class Settings(msgspec.Struct, frozen=True, array_like=True):
     """The values that a change gives a file, a folder or a link. None leaves a value as it is, or at its default.
 
     `ctime_ns` is the time that the sender has shown for the change; it is raised if the file's ctime would not advance.
-    `xattrs` replace all extended attributes. Before `AllowFormat` both are ignored, as version 0.5 does.
+    `xattrs` replace all extended attributes. Before `AllowFormat` both are ignored.
     """
 
     mode: Mode | None = None

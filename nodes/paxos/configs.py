@@ -28,7 +28,7 @@ MARK = b"Q"
 
 
 class ConfigValue(msgspec.Struct, frozen=True, array_like=True):
-    """A value that names acceptors. Versions up to 0.6.0 read it as `Quorums`, and write no `kept_out`."""
+    """A value that names acceptors. It begins with the fields of `Quorums`. A stored one may lack `kept_out`."""
 
     acceptors: tuple[str, ...]
     phase1: int

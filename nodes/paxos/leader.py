@@ -77,7 +77,7 @@ class AcceptorProgress(msgspec.Struct, eq=False):
     arrived: int = 0  # the peer's `Slots.arrived`
     looked: _LossCheck = _LossCheck()
     moved_ns: int = 0  # when values last arrived
-    answers_reminders: bool = False  # zactor 0.5.0 does not
+    answers_reminders: bool = False  # a `ReminderReply` has come; until then, a stall makes the leader go back
 
     @property
     def may_send(self) -> bool:

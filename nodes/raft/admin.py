@@ -52,8 +52,6 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
             try:
                 to = await self.transfer(to)
             except Refused as refusal:
-                if to and await self.leader() == to:  # a leader of zactor 0.1.0 refuses a transfer to itself
-                    return to
                 if CANNOT_LEAD not in str(refusal):
                     raise
                 await patience.pause(refusal)  # the peer may have been started a moment ago

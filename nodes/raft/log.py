@@ -19,7 +19,7 @@ from .messages import EntryType, LogEntry
 
 
 class MembersBody(msgspec.Struct, frozen=True, array_like=True):
-    """The body of a configuration's entry. Versions up to 0.6.0 read it as `Members`, and write no `kept_out`."""
+    """The body of a configuration's entry. It begins as `Members` does. A stored one may lack `kept_out`."""
 
     voters: tuple[str, ...]
     learners: tuple[str, ...] = ()

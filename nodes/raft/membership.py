@@ -169,7 +169,7 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             self._parts.core_driver.go_on()
             while self._parts.snapshotter.is_active:
                 await actor.sleep(LOOK_S)
-            with suppress(DiskFull, Refused):  # only peers of 0.6.0 need the snapshot: see `Recovered`
+            with suppress(DiskFull, Refused):  # the log is valid without this snapshot: see `Recovered`
                 await self._parts.snapshotter.take_now(keeps_entries=False)
         return survived
 

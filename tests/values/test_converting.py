@@ -193,7 +193,7 @@ def test_input_that_passed_before_passes_with_a_warning(annotation: Any, text: s
         [warning] = taken.warnings
         assert taken.value == value
         assert f"{place}: " in warning
-    with pytest.warns(UserWarning, match="as earlier versions did"):
+    with pytest.warns(UserWarning, match="zactor still accepts the value"):
         assert stage_settings(actor_of(annotation)[0], {"value": json.loads(text)}) == {"value": value}
     with pytest.raises(UserError) as raised:
         by_request(annotation, text)

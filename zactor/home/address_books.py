@@ -110,7 +110,7 @@ class BookFile:
             return
         await asyncio.sleep(STOPPED_LOOK_S if self._is_stopped else LOOK_S)
         if self._home is not None and not self._is_stopped and not self._is_impatient:
-            with contextlib.suppress(OSError, UserError):  # the launcher starts or ends, or is of an older version
+            with contextlib.suppress(OSError, UserError):  # the launcher starts or ends
                 self._receiver = BookSignalReceiver(self._home.sockets)
 
     def close(self) -> None:

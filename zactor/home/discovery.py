@@ -114,8 +114,8 @@ def require_files(home: Home, lock: LockFile) -> None:
     if knock(home.sockets, are_there, REWRITE_S) and not are_there():
         raise Unreachable(
             f"cannot reach the topology: the folder {run} was removed while {home.name} was running, and the launcher "
-            f"(pid {lock.pid}) has not recreated it. The disk may be full, or the launcher may be paused or run an "
-            f"older zactor. Stop the topology with: {command_name()} down -t {home.name}"
+            f"(pid {lock.pid}) has not recreated it. The disk may be full, or the launcher may be paused. "
+            f"Stop the topology with: {command_name()} down -t {home.name}"
         )
 
 

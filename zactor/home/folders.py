@@ -53,7 +53,7 @@ LOCK = "lock"
 HAND_LOCK = "hand.lock"  # of an agent
 KEY = "key"  # the secret CURVE key of the topology
 NOTE = "home"
-NOTE_OF_A_REHEARSAL = "rehearsal"  # another name, so that the clients of 0.4.0 do not find a rehearsal either
+NOTE_OF_A_REHEARSAL = "rehearsal"  # another name, so that no client finds a rehearsal
 
 CLUSTER = "@cluster"
 """The file in the state that has the topology's id."""

@@ -35,7 +35,6 @@ from zactor.errors import (
     Overloaded,
     Refused,
     TooLarge,
-    Unhandled,
     is_unsendable_text,
 )
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
@@ -937,7 +936,7 @@ class Mark:
         question = FindTermStart(within_ns=int(waited_ns * (1 - RATE_ERROR)), origin=late.origin)
         try:
             applied = await self._client.ask(question, budget=budget)
-        except (Unhandled, OtherGroup):  # a leader of 0.5.0 or before; or one of a group that has begun just now
+        except OtherGroup:  # the leader of a group that has begun just now
             return late
         return late if applied is None else LogPlace(late.origin, min(applied, late.applied))
 

@@ -1,8 +1,8 @@
 """The comparison of replicas: each peer judges its own digests by those of the others. Pure.
 
 Peers that have applied equally many commands must have equal digests. Each peer reports its last digests to the leader,
-and the leader passes all reports on. The reports ride on heartbeats, so an older peer ignores them, and the log has no
-entry for them. A peer differs if most peers with the same code have another digest, or if no digest has the most.
+and the leader passes all reports on. The reports ride on heartbeats, so the log has no entry for them.
+A peer differs if most peers with the same code have another digest, or if no digest has the most.
 """
 
 from __future__ import annotations

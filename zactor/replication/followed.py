@@ -1,10 +1,10 @@
-"""Membership beside peers of zactor 0.6.0 and earlier, whose configurations do not say who is kept out. Pure.
+"""Membership in a group whose configuration does not say who is kept out. Pure.
 
-Such a peer remembers the nodes that its group has *followed*: the members, and the nodes that are kept out. It dates
+Each peer remembers the nodes that its group has *followed*: the members, and the nodes that are kept out. It dates
 each change of a node by a log index, tells both in its answer to `Hello`, and takes over later changes from its peers.
 
-So each member keeps such a list, too, as a copy of what the log says. Older peers read the list, and so does an older
-version that starts in this folder. A leader reads the lists only if the log says nothing, and puts the result there.
+A leader reads the lists only if the log says nothing, and puts the result there. From then on, each member's list is a
+copy of what the log says.
 """
 
 from __future__ import annotations

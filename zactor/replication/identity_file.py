@@ -160,7 +160,7 @@ async def write_down(disk: Disk, known: PeerMemory) -> None:
 
 
 def _record_of(known: PeerMemory) -> bytes:
-    """Return the file's content. Empty new fields are left out, so that recordings of earlier versions replay."""
+    """Return the file's content. The last three fields are left out while they are empty."""
     fields = msgspec.structs.astuple(known)
     for new_field in (known.owed_floor, known.saved_end, known.followed_since):
         if new_field:

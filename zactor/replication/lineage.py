@@ -10,7 +10,7 @@ above each number that the lost log gave.
 All peers of a restore must find the same floor, although their logs differ. So the floor cannot depend on a log, and a
 count may be above the floor from the start: `kv restore` has raised the count, or the clock is behind. Such a count
 jumps by `SKIPPED`. The count alone then does not show whether it has jumped, so the record of a jump names its floor
-(`Sessions.jumped_for`). Versions up to 0.6.0 name none. So a member looks for that name only while its folder says
+(`Sessions.jumped_for`). A stored record may name none. So a member looks for that name only while its folder says
 that a jump is owed (`PeerMemory.owed_floor`).
 """
 

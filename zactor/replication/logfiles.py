@@ -123,7 +123,7 @@ class LogFiles(Generic[H]):
     has_origin = False  # `recover` reads this from the files, and `Founding.begin` sets it for an empty folder
     """Whether the group has a cluster id (a random number that identifies the group, also called its origin).
 
-    If so, the files are written with a higher format version, so that older versions of zactor refuse to open them.
+    If so, the files are written with a higher format version.
     """
 
     def __init__(self, disk: Disk, machine: str) -> None:

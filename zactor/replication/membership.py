@@ -13,7 +13,7 @@ so needs no memory of its own:
 By rule 3 the numbers in the log never fall. So if a topology lacks a node that is kept out, the node has left after its
 removal, and rule 2 undoes no removal by mistake.
 
-`regrouping.py` carries the plans out. `followed.py` covers the configurations that zactor 0.6.0 and earlier write.
+`regrouping.py` carries the plans out. `followed.py` covers the configurations that do not say who is kept out.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ So each group has a random origin, and two rules hold for all state machines:
 
 `recover` and `restore` keep the origin, since they go on with the same log (`lineage.py`).
 
-A peer of 0.4.0 cannot number in this way. So a group has an origin only if the tokens of all its founders were drawn by
-a later version. Any other group has the origin 0, and applies its log as before.
+A group has an origin only if the tokens of all its founders are above `FORMER_TOKEN_MAX`. Any other stored group has
+the origin 0, and counts from there.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def origin_of(genesis: Mapping[str, int]) -> int:
 def refusal_of_former_watch(machine: object, seen: int, applied: int) -> Refused | None:
     """Return the end of a watch whose client has `seen` more than the group has `applied`, if the machine has one.
 
-    Clients of 0.4.0 name no origin, and know no `OtherGroup`. But such a client must have seen another group. Only
+    A client that names no origin gets no `OtherGroup`. But such a client must have seen another group. Only
     `kv.store` names a class for that refusal, in `_refusal_of_former_watch`. Its clients read `detail` as a revision.
     """
     refusal: type[Refused] | None = getattr(machine, "_refusal_of_former_watch", None)

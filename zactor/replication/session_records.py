@@ -1,7 +1,7 @@
 """The stored forms of sessions: their records in the log, and their parts of a snapshot. Pure.
 
 Only this module knows the versions of both. A struct is stored as its tag and its fields in order, so a new field goes
-to the end, with a default. A field that 0.6.0 lacks is left out while it is empty: a replay of that version compares
+to the end, with a default. Some last fields are left out while they are empty. Keep that, since replays compare
 the bytes. `sessions.py` applies the records, and `zactor/debug/commands.py` shows them.
 """
 
@@ -78,8 +78,7 @@ class Recovered(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Follows a recovered or restored log, of which only the commands up to `sure` are known to have been committed.
 
     A machine that `renumbers` replaces the later indices in its state and in the stored answers by indices from `floor`
-    on. The record is then a rewind, as `Skipped` is. The answer is None. Versions up to 0.6.0 refuse this record, so a
-    snapshot replaces it at once.
+    on. The record is then a rewind, as `Skipped` is. The answer is None. A snapshot replaces this record at once.
 
     With `always_jumps`, a count that is beyond `floor` leaves out `SKIPPED` indices first.
     """
@@ -166,7 +165,7 @@ class Rest(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class SealedRest(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """`Rest` with the seal of the machine's parts, and fields of `Sessions`. Older versions read what they know."""
+    """`Rest` with the seal of the machine's parts, and fields of `Sessions`."""
 
     seal: Seal | None = None
     behind_ns: int = 0
@@ -211,5 +210,5 @@ def encode_sessions(origin: int, held: list[SessionPart], rest: SealedRest) -> I
 
 
 def _without_last_field(value: msgspec.Struct) -> bytes:
-    """Encode a record or a part as versions up to 0.6.0 do, so that their recordings replay."""
+    """Encode a record or a part without its last field, which is empty."""
     return encode((value.__struct_config__.tag, *msgspec.structs.astuple(value)[:-1]))

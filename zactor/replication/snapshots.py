@@ -155,8 +155,7 @@ def encode_head(head: object) -> bytes:
 def _without_unset_kept_out(value: object) -> object:
     """Return a snapshot's head, or a part of it, without each last field `kept_out` that is None.
 
-    Entries of the log leave that field out, too. So a group whose members never change writes the same bytes as with
-    version 0.6.0, and its recordings replay.
+    Entries of the log leave that field out, too.
     """
     if isinstance(value, msgspec.Struct) and value.__struct_config__.array_like and value.__struct_config__.tag is None:
         fields = msgspec.structs.astuple(value)

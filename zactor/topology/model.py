@@ -470,7 +470,7 @@ def path_in(folder: str | Path, name: str) -> Path:
 
 
 def keeps_code(running: Topology) -> bool:
-    """Return whether a running topology has releases. One that runs inline, in pods or by an older zactor has none."""
+    """Return whether a running topology has releases. One that runs inline or in pods has none."""
     return any(process.code is not msgspec.UNSET for process in running.processes)
 
 

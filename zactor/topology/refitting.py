@@ -2,8 +2,8 @@
 
 - A word of an override is read as YAML, so `--set shop.release=007` gives a number. If the setting takes no such value
   but takes the word, it gets the word.
-- A `Path` in an included file is relative to that file, but nodes run in the folder of the main file. Topologies for
-  0.8.0 give the path from that folder, also for files that do not exist yet. So a path is moved only if it exists
+- A `Path` in an included file is relative to that file, but nodes run in the folder of the main file. A topology may
+  give the path from that folder, also for files that do not exist yet. So a path is moved only if it exists
   beside the included file, and not beside the main file.
 """
 

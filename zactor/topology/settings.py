@@ -39,7 +39,7 @@ def convert_settings(
 ) -> tuple[dict[str, Any], list[SettingProblem]]:
     """Convert settings as `typed_settings` does, but return the errors instead of raising them.
 
-    `warnings` gets the errors in spite of which a setting is taken, since an earlier zactor took it.
+    `warnings` gets the errors in spite of which a setting is taken: see `zactor.values.converting`.
     """
     about = describe(kind)
     converted: dict[str, Any] = {}

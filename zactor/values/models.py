@@ -228,12 +228,12 @@ def from_dump(kind: Any, plain: Any) -> Any:
         return _with_given(_model(kind, plain, is_trial=False), plain)
     except Ambiguous:
         raise
-    except (ValueError, TypeError):  # the sender has zactor 0.1.0, or another version of the class
+    except (ValueError, TypeError):  # the sender has another version of the class
         return _with_given(validated(kind, plain), plain)
 
 
 def from_stored_dump(kind: Any, plain: Any) -> Any:
-    """Rebuild a model from a dump, as zactor 0.1.0 stored models. Raises ValueError.
+    """Rebuild a model that is stored as its dump. Raises ValueError.
 
     The dump is validated. A field that a validator has changed then gets the dump's value again.
     """

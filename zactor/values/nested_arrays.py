@@ -53,7 +53,7 @@ def offset_for(array: Any) -> int | None:
 
 
 def inlined(body: bytes | msgspec.Raw, blobs: tuple[bytes, ...]) -> tuple[msgspec.Raw, tuple[bytes, ...]]:
-    """Return body and pieces of a message with its nested arrays within the body, as zactor 0.4.0 sends them.
+    """Return body and pieces of a message with its nested arrays within the body, for a plain reader.
 
     A body that does not fit its last piece stays as it is, for its reader to refuse.
     """

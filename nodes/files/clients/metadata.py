@@ -270,7 +270,7 @@ class MetadataClient:
                 self._has_format = not _decode_text(await self._session.query(ASK_FORMAT))
             except (NotLeader, Unavailable):
                 raise
-            except Refused:  # by a leader of version 0.5
+            except Refused:  # by a leader that does not know the query
                 return False
         return self._has_format
 
@@ -399,7 +399,7 @@ class MetadataClient:
             outlook: str = _decode_text(await self._session.query(ASK_ROOM))
         except (NotLeader, Unavailable):
             raise
-        except Refused:  # by a leader of version 0.6
+        except Refused:  # by a leader that does not know the query
             return "none"
         return outlook
 

@@ -4,8 +4,8 @@ Content never changes. So a new file can simply list other files as its *parts* 
 frees a part when nothing has it any more. A copy lists the parts of its source. As in `changes.py`, each method first
 does all that can refuse.
 
-An append is a splice (`splicing.py`). But stored logs, and replicas beside those of version 0.5, must do what that
-version does. So until `AllowFormat` an append lists the put as one more part, and `merge` stands for a join.
+An append is a splice (`splicing.py`). But a stored log of format 4 must keep its meaning. So until `AllowFormat` an
+append lists the put as one more part, and `merge` stands for a join.
 """
 
 from __future__ import annotations

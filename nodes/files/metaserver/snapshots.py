@@ -83,7 +83,7 @@ class OrphansPart(msgspec.Struct, frozen=True, array_like=True, tag=3):
 class SharingState(msgspec.Struct, frozen=True, array_like=True):
     """The state of shared content beside the records: `FileLifetimes.retired`, and the snapshots of folders.
 
-    `linked_copies` is left out while it is empty, so that replicas of version 0.5 have the same digest.
+    `linked_copies` is left out while it is empty, as the digest of format 4 needs.
     """
 
     retired: list[tuple[int, tuple[int, ...]]]

@@ -29,7 +29,7 @@ ORIGIN_SHIFT = 5
 
 
 class Sharing(enum.IntEnum):
-    """How far a file system has come with shared content, which versions before 0.4 do not know."""
+    """How far a file system has come with shared content, which format 3 adds."""
 
     UNKNOWN = 0
     """Some replica may be older. All replicas refuse the changes that share content, as an older replica does."""

@@ -182,7 +182,7 @@ class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def stored_facts(facts: Facts) -> Facts:
-    """Return facts to encode. Without extended attributes they have the bytes of version 0.5, as the digest needs."""
+    """Return facts to encode. Without extended attributes they have the bytes of format 4, as the digest needs."""
     return facts if facts.xattrs else cast("Facts", msgspec.structs.astuple(facts)[:-1])
 
 

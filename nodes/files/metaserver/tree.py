@@ -61,7 +61,7 @@ class ResolvedPath(msgspec.Struct, frozen=True):
 
 
 class _FormerStat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
-    """A `Stat` with only the fields of version 0.4."""
+    """A `Stat` with only the fields of format 3."""
 
     name: str
     inode: int
@@ -76,7 +76,7 @@ class _FormerStat(msgspec.Struct, frozen=True, array_like=True, tag="stat"):
 
 
 def former_stat(stat: Stat) -> Stat:
-    """Return a `Stat` that is encoded as by version 0.4. Sessions store outcomes, so replicas must agree on them."""
+    """Return a `Stat` that is encoded as in format 3. Sessions store outcomes, so replicas must agree on them."""
     return cast("Stat", _FormerStat(*msgspec.structs.astuple(stat)[: len(_FormerStat.__struct_fields__)]))
 
 

@@ -164,7 +164,7 @@ class Remote:
             raise OSError(number, str(error), str(subject)) from error
 
     async def has_ranges(self, subject: object) -> bool:
-        """Return whether a store may send only a part of a file. A metadata server of version 0.5 needs all of it."""
+        """Return whether a store may send only a part of a file. Before `AllowFormat`, it must send all."""
         async with self.calling(subject, is_patient=True):
             return await self.metadata.has_format()
 

@@ -29,7 +29,7 @@ _DISK = ThreadPoolExecutor(1, "reservations")
 class EmptyFile(NamedTuple):
     """The content of a note. The file's time, in nanoseconds, tells it from a later empty version.
 
-    `path` is only for messages. But a note of version 0.4 has nothing else to find the file by.
+    `path` is only for messages. But a note without an id has nothing else to find the file by.
     """
 
     path: str

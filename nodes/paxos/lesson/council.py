@@ -61,7 +61,7 @@ class Council:
         return effect
 
     def differs(self, named: Quorums | None) -> bool:
-        """Return whether a message names other quorums than the saved ones. A message of zactor 0.3.0 names none."""
+        """Return whether a message names other quorums than the saved ones. A message may name none."""
         return named is not None and named != self.quorums
 
     # --- at a proposer or learner
