@@ -33,7 +33,7 @@ from zactor.context import Log as Log
 from zactor.declarations import COMMON_NAMES as COMMON_NAMES
 from zactor.declarations import HOST_ZONE as HOST_ZONE
 from zactor.declarations import ActorLink as ActorLink
-from zactor.declarations import Description as Description
+from zactor.declarations import Description
 from zactor.declarations import Need as Need
 from zactor.declarations import NodeConfig as NodeConfig
 from zactor.declarations import Setting as Setting

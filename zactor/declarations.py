@@ -16,18 +16,9 @@ import msgspec
 
 from zactor.classes import constructors
 from zactor.classes.callables import place_of as place_of
-from zactor.classes.handlers import ASYNC as ASYNC
-from zactor.classes.handlers import COUNT_MAX as COUNT_MAX
-from zactor.classes.handlers import INTERLEAVED as INTERLEAVED
-from zactor.classes.handlers import SYNC as SYNC
-from zactor.classes.handlers import WAIT_NS_MAX as WAIT_NS_MAX
-from zactor.classes.handlers import WITH_ENVELOPE as WITH_ENVELOPE
-from zactor.classes.handlers import Handler as Handler
-from zactor.classes.handlers import check_durable_handlers as check_durable_handlers
-from zactor.classes.handlers import on as on
-from zactor.classes.handlers import read_handler as read_handler
-from zactor.classes.handlers import read_own_handlers as read_own_handlers
-from zactor.classes.handlers import type_name
+from zactor.classes.handlers import (
+    type_name,
+)
 from zactor.classes.methods import OWN_MODULES
 from zactor.message import BUILT_IN, Keyed, Message, Ref, check_sendable
 from zactor.table import Table

@@ -25,10 +25,8 @@ from zactor.message import MESSAGE_SIZE_MAX, Opaque
 from zactor.world import CONNECTION_REFUSED, KEY_SHOWN, NOT_CONNECTED, PORT_NOTICE, READER_TOO_SLOW, READERS_FULL
 
 from .core import Balancer
-from .dialects import ERROR, FAMILY, READY, Address, ClientDialect, Frames, learn, split
-from .dialects import MMI as MMI
+from .dialects import ERROR, FAMILY, MMI, READY, Address, ClientDialect, Frames, learn, split
 from .drains import Drains
-from .external import ExternalWorker as ExternalWorker
 from .external import ExternalWorkers, frames_of
 from .gateway_port import GatewayPort
 from .log_limit import should_log

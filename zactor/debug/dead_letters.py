@@ -17,7 +17,6 @@ import msgspec
 from zactor.debug.blame import is_in_hook
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
-from zactor.system.exit_codes import UNCLEAN as UNCLEAN
 from zactor.system.exit_codes import is_clean_exit, is_crash
 from zactor.values.event_names import own_name
 

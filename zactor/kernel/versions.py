@@ -29,7 +29,6 @@ from zactor.kernel.formats.layouts import (
 )
 from zactor.kernel.formats.wire import Several
 from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder, item_type
-from zactor.values.bulk import arranged as arranged
 from zactor.values.bulk import put_together, unsplit
 from zactor.values.classes import is_shipped
 from zactor.values.codec import encoded, read

@@ -23,9 +23,6 @@ from zactor.launchers.halts import Halts
 from zactor.launchers.local import Engine
 from zactor.launchers.process_state import LaunchedProcess, RequestOutcome
 from zactor.launchers.processes import LAUNCHER as LAUNCHER
-from zactor.launchers.processes import LOG as LOG
-from zactor.launchers.processes import STARTUP_S as STARTUP_S
-from zactor.launchers.processes import STOP_S as STOP_S
 from zactor.launchers.processes import Processes
 from zactor.launchers.processes import StartFailed as StartFailed
 from zactor.launchers.processes import Tell as Tell

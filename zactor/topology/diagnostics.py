@@ -14,7 +14,6 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.topology.blanking import Blanking, Span, WrittenValue, blank
-from zactor.values.text import WORD_LENGTH_MAX as WORD_LENGTH_MAX
 from zactor.values.text import join as join
 from zactor.values.text import word as word
 

@@ -17,8 +17,7 @@ from typing import Any
 
 from zactor.system.memory import writeable_view
 from zactor.values import tensors
-from zactor.values.array_pieces import ArrayPiece, StandInBytes, own_copy
-from zactor.values.array_pieces import bytes_of as bytes_of
+from zactor.values.array_pieces import ArrayPiece, StandInBytes, bytes_of, own_copy
 from zactor.values.nested_arrays import OFFSET, current_piece, offset_for
 from zactor.values.plain import Unkeepable, way_for
 from zactor.values.shapes import class_of, is_tensor_type

@@ -17,17 +17,13 @@ import msgspec
 
 from zactor.values.packing import packed as packed
 from zactor.values.packing import packer as packer
-from zactor.values.plain import EXACT as EXACT
-from zactor.values.plain import INTEGER as INTEGER
 from zactor.values.plain import NAME_LENGTH_MAX as NAME_LENGTH_MAX
 from zactor.values.plain import PLAIN as PLAIN
 from zactor.values.plain import SCALARS as SCALARS
 from zactor.values.plain import TYPED as TYPED
-from zactor.values.plain import TYPES as TYPES
+from zactor.values.plain import TYPES, Decode, Unkeepable
 from zactor.values.plain import UNDECODABLE as UNDECODABLE
-from zactor.values.plain import Decode as Decode
 from zactor.values.plain import Pack as Pack
-from zactor.values.plain import Unkeepable
 from zactor.values.plain import decode_any as decode_any
 from zactor.values.plain import encode as encode
 from zactor.values.plain import encoded as encoded
@@ -38,7 +34,6 @@ from zactor.values.plain import widened as widened
 from zactor.values.reading import OBJECTS as OBJECTS
 from zactor.values.reading import read as read
 from zactor.values.reading import reader_of
-from zactor.values.reading import value_of as value_of
 from zactor.values.secret import is_secret
 from zactor.values.shapes import is_model, is_struct, names_of
 

@@ -14,7 +14,6 @@ from typing import Any
 import numpy as np
 
 from zactor.debug.formatting import LENGTH_MAX
-from zactor.debug.handler_source import SOURCE_LINES_MAX as SOURCE_LINES_MAX
 from zactor.debug.handler_source import source_of
 from zactor.debug.run import PROGRAMS, RunFolder, RunNode, shown_level
 from zactor.debug.spans import LogMark, Span

@@ -51,9 +51,7 @@ from .tar_checks import (
     read_archive,
     sealed,
 )
-from .tar_xattrs import ATTRIBUTES as ATTRIBUTES
-from .tar_xattrs import IMPLIED as IMPLIED
-from .tar_xattrs import with_xattrs, xattrs_of
+from .tar_xattrs import ATTRIBUTES, IMPLIED, with_xattrs, xattrs_of
 from .trees import copy, join, link
 from .upload import Progress
 

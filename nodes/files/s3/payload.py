@@ -11,12 +11,7 @@ import hashlib
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from .checksums import CHECKSUM as CHECKSUM
-from .checksums import CHECKSUMS as CHECKSUMS
-from .checksums import CRCS as CRCS
-from .checksums import Crc as Crc
-from .checksums import checksum_of_empty, new_hasher, text_of
-from .checksums import of_parts as of_parts
+from .checksums import CHECKSUM, CHECKSUMS, checksum_of_empty, new_hasher, text_of
 from .errors import S3Error
 from .head import number_of
 from .signature import EMPTY_SHA256, UNSIGNED, V4, SignatureChain

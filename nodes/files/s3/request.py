@@ -16,8 +16,6 @@ from xml.etree.ElementTree import Element
 
 from zactor.servers.http.connection import LARGE_READS, SMALL_READS, read_at_most
 from zactor.servers.http.exchange import HttpExchange
-from zactor.servers.http.rules import DRAIN_S as DRAIN_S
-from zactor.servers.http.rules import SILENT_S as SILENT_S
 
 from ..clients.client import FilesClient
 from .access import ANYBODY

@@ -27,8 +27,7 @@ from zactor.launchers.backup.archive import Replacement
 from zactor.launchers.remote import ssh
 from zactor.launchers.remote.connection import is_this_computer, words_for
 from zactor.launchers.remote.protocol import STATE_MODE
-from zactor.launchers.state.files import Files as Files
-from zactor.launchers.state.files import StateFiles, StateJob, StateJobResult
+from zactor.launchers.state.files import Files, StateFiles, StateJob, StateJobResult
 from zactor.launchers.state.memory import StatePlace
 from zactor.live.cow_snapshot import Image, SizedPieces, forget_all_images
 from zactor.live.stamps import STAMP

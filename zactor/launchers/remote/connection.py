@@ -36,7 +36,6 @@ from zactor.launchers.remote.protocol import (
     agent_program,
 )
 from zactor.launchers.remote.ssh import CONNECT_S, NoAnswer, Tries
-from zactor.launchers.remote.ssh import FIRST as FIRST
 from zactor.launchers.remote.ssh import SSH as SSH
 from zactor.launchers.remote.stream import Garbled, ReliableStream
 from zactor.system.sockets import reachable

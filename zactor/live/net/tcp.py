@@ -30,7 +30,6 @@ from zactor.live.net.curve import RUN, Admission, KeyPair, secure
 from zactor.live.net.handshakes import FAILED, Refusals
 from zactor.live.net.tcp_liveness import Liveness, WatchedConnection
 from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, Monitor, TcpMonitor, require_properties, shut_outgoing
-from zactor.live.net.tcp_senders import OUTCASTS_MAX as OUTCASTS_MAX
 from zactor.live.net.tcp_senders import InboxSenders
 from zactor.live.net.transport import (
     BACKLOG,
