@@ -310,7 +310,7 @@ def test_deploys_and_restarts_have_one_order_and_end_at_a_failure(commands, caps
 def test_a_launcher_without_releases_gets_no_deploy_and_no_code(commands: Commands) -> None:
     commands.running = built(node("a"))
 
-    with pytest.raises(UserError, match="too old for releases"):
+    with pytest.raises(UserError, match="keeps no releases"):
         commands.up(built(node("a")))
     commands.up(built(node("a"), node("b")), is_whole=False)
 

@@ -114,11 +114,11 @@ def test_a_state_appears_on_a_host_only_if_all_of_it_has_come(tmp_path: Path, ho
 
 def test_a_host_that_knows_no_jobs_gets_no_file_and_exports_nothing(host_says) -> None:
     host_says(frames(b"", b"docs/file", b"all of its state", b"", b""))
-    with pytest.raises(UserError, match="too old to move state"):
+    with pytest.raises(UserError, match="or stop everything first"):
         list(Remote("b", []).export(StateJob("export", ("docs",))))
 
     sent = host_says(frames(b""))
-    with pytest.raises(UserError, match="too old to move state"):
+    with pytest.raises(UserError, match="or stop everything first"):
         Remote("b", []).do(RECEIVE, iter([("file", [b"content"])]))
     assert b"content" not in sent.getvalue()
 

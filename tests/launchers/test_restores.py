@@ -68,7 +68,7 @@ def test_a_host_sends_no_state_that_lives_elsewhere_now(tmp_path: Path) -> None:
 
     frames = Frames(io.BytesIO(answer.getvalue()), io.BytesIO())
     frames.hear()
-    assert {path: b"".join(pieces) for path, pieces in frames.files()} == own
+    assert {path: b"".join(list(pieces)[1:]) for path, pieces in frames.files()} == own  # after the size
 
 
 @pytest.mark.parametrize("left", ["all", "a part", "nothing"])

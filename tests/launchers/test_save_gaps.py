@@ -24,6 +24,7 @@ from zactor.launchers.backup.forms import check_kinds
 from zactor.launchers.remote.engine import HostSurvey
 from zactor.launchers.state.files import StateFiles
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, read_memory, write_memory
+from zactor.live.cow_snapshot import SizedPieces
 from zactor.storage.statefolder import STATE_FORMAT, STATE_NOTE, note_for
 
 GROUP = {"kind": "raft.peer", "repairs": True, "asked": True}
@@ -47,7 +48,8 @@ def contents(source: str = "saved") -> dict[str, bytes]:
 
 
 def place_with(files: dict[str, bytes]) -> nullcontext:
-    return nullcontext(SimpleNamespace(files=lambda: [(path, iter([each, each])) for path, each in files.items()]))
+    sized = [(path, SizedPieces(2 * len(each), [each, each])) for path, each in files.items()]
+    return nullcontext(SimpleNamespace(files=lambda: sized))
 
 
 @both_forms
@@ -114,7 +116,7 @@ def test_a_file_that_vanishes_fails_the_save_and_a_lost_image_is_named_as_the_ca
     target, is_image_there, monkeypatch
 ):
     def files():
-        yield "lone/log", iter([b"x"])
+        yield "lone/log", SizedPieces(1, [b"x"])
         raise FileNotFoundError("lone/other")
 
     def with_image(_home, copy, _left_out):

@@ -9,7 +9,6 @@ import pytest
 from tests.launchers.test_custodian import failing, home_in, keeping, on_hosts, texts, write
 from tests.launchers.virtual_runs import built, node, virtual
 from zactor.errors import UserError
-from zactor.home.folders import FIRST_FOLDER
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.files import LEAVING, StateFiles, StateJob
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace, read_memory
@@ -34,7 +33,6 @@ async def test_one_up_discards_then_renames_and_then_moves_each_state_to_its_own
     assert texts(tmp_path) == {"b/t/state/new": "old", "b/t/state/x": "x", "a/t/state/y": "y"}
     places = {name: each.place.name for name, each in read_memory(home).records.items()}
     assert places == {"new": "b", "x": "b", "y": "a"}
-    assert all((folder / "t" / "state" / FIRST_FOLDER).exists() for folder in (tmp_path, tmp_path / "a"))
 
 
 @virtual

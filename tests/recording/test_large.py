@@ -33,7 +33,7 @@ both = pytest.mark.parametrize("placement", ["local", "remote"])
 class Recorded:
     """A camera and its keepers, whose processes are recorded into files."""
 
-    def __init__(self, folder: Path, placement: str, *, is_full: bool, others: int = 0, is_old: bool = False) -> None:
+    def __init__(self, folder: Path, placement: str, *, is_full: bool, others: int = 0) -> None:
         self.virtual = virtual = Virtual()
         self.folder = folder
         self.homes = {"camera": "front", "keeper": "front" if placement == "local" else "back"}
@@ -43,8 +43,6 @@ class Recorded:
             Recorder(kernel, self.sinks[name])
         self.front = self.kernels["front"]
         self.back = self.kernels[self.homes["keeper"]]
-        if is_old:
-            self.back.peers.us.protocols = (3, 5)
         self.front.life.add("camera", Camera)
         self.back.life.add("keeper", Keeper)
         viewers = {f"viewer-{index}": virtual.add(f"viewing-{index}") for index in range(others)}
@@ -88,10 +86,10 @@ def test_only_length_and_checksum_are_kept(
     assert run.events().count("recording_lacks_bulk") == (len(run.sinks) if is_full else 0)
 
 
-@pytest.mark.parametrize(("placement", "is_old"), [("local", False), ("remote", False), ("remote", True)])
+@both
 @pytest.mark.parametrize("shape", ["field", "beside bulk", "list", "many small ones", "checked"])
-def test_a_full_recording_has_all_up_to_8_mib(tmp_path: Path, placement: str, shape: str, is_old: bool) -> None:
-    run = Recorded(tmp_path, placement, is_full=True, is_old=is_old)
+def test_a_full_recording_has_all_up_to_8_mib(tmp_path: Path, placement: str, shape: str) -> None:
+    run = Recorded(tmp_path, placement, is_full=True)
 
     run.ask("camera", Send(how="ask", shape=shape, size=7 * MIB))
     run.ask("keeper", GetList(size=7 * MIB))

@@ -37,7 +37,7 @@ NODES = ("kv/0", "kv/1", "kv/2", "metadata", "store/0", "store/1")
 LATER = "99.0"
 
 CHANGES = {
-    "version.py": (f'"{VERSION}"', f'"{LATER}"'),
+    "version.py": (f'VERSION = "{VERSION}"', f'VERSION = "{LATER}"'),
     "kernel/formats/wire.py": (f"PROTOCOLS = {PROTOCOLS}", f"PROTOCOLS = {(PROTOCOLS[0], PROTOCOLS[1] + 1)}"),
 }
 """How a later version differs: by its number, and the protocol that it speaks with its like."""

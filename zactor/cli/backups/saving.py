@@ -29,6 +29,7 @@ from zactor.launchers.releases.dropped import consents_of
 from zactor.launchers.releases.store import ReleaseStore
 from zactor.launchers.state.files import states_in
 from zactor.launchers.state.memory import StateMemory, read_memory
+from zactor.live.cow_snapshot import SizedPieces
 from zactor.storage.statefolder import DURABLE
 from zactor.topology.model import Topology
 from zactor.values.urls import is_url, masked
@@ -80,7 +81,7 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
                 left_out |= free_hosts(topology, home, with_state=known)
                 copy(0, lambda _wait_s: True)
         if topology.hosts and head.cluster:
-            writer.add(CLUSTER, [head.cluster.encode()])
+            writer.add(CLUSTER, SizedPieces(len(head.cluster), [head.cluster.encode()]))
         gaps = _gaps_of(state, topology, known, has_rows=not is_stream)
         if gaps.faults:
             writer.mark(gaps.faults, gaps.missing)

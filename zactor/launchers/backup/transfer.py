@@ -224,11 +224,13 @@ class RemoteState:
         return int(self._after(SENDS_SIZES))
 
     def files(self) -> Files:
-        self._after(SENDS_SIZES)
+        has_sizes = self._task.job is None
+        if has_sizes:
+            self._after(SENDS_SIZES)
         with self._there():
             for path, frames in self._frames.files():
                 pieces = self._pieces(frames)
-                yield path, SizedPieces(int(next(pieces)), pieces)
+                yield path, SizedPieces(int(next(pieces)), pieces) if has_sizes else pieces
 
     def _pieces(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
         with self._there():
