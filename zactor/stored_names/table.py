@@ -169,6 +169,7 @@ PLACES = {
         " runner shared_variables shrink stand_ins stored_functions swarm tally targets timelines virtual"
         " waiting_steps world"
     ),
+    ("zactor.sim.faultless", "zactor.sim.faultless"): "course outcomes rest",
     ("zactor.sim.light", "zactor.sim.light"): "world",
     ("zactor.sim.search", "zactor.sim.search"): "adversary holds seed short_runs storm tactics weather",
     ("zactor.stateful.checks", "zactor.stateful.checks"): "cli run_files runs_verdict stored_state",

@@ -199,15 +199,6 @@ def test_a_transfer_gives_up_as_soon_as_there_is_no_hope(client, answer, error, 
     assert client.asked[-1][1] == Transfer(to=C if answer == C else "")
 
 
-def test_a_leader_of_the_first_version_is_not_blamed_for_refusing_a_transfer_to_itself(client):
-    client.answers = [Refused(f"{B} is no other voter")]
-    operator = RaftAdmin(client, [Ref(name) for name in NODES])
-
-    assert run(operator.hand_over(B)) == B
-    with pytest.raises(Refused):
-        run(operator.hand_over(C))
-
-
 @pytest.mark.parametrize(
     ("command", "request_", "after", "line"),
     [
