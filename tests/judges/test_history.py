@@ -142,8 +142,8 @@ def test_values_come_back_from_a_file_as_they_are_in_memory(argument: Any, resul
 
 # --- names
 @pytest.mark.parametrize("name", NAMES)
-def test_every_judge_judges_an_empty_history(name: str) -> None:
-    assert judge_named(name)([], model_named("register", None)).word == ("unknown" if name == "converges" else "ok")
+def test_no_judge_calls_an_empty_history_ok(name: str) -> None:
+    assert judge_named(name)([], model_named("register", None)).word == "unknown"
 
 
 def test_an_order_without_a_model_cannot_be_judged() -> None:

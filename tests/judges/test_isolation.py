@@ -88,7 +88,7 @@ def test_an_anomaly_has_its_name_from_the_weakest_level_that_forbids_it_on(text:
     "text",
     [
         "",
-        "x+1 aborted",
+        "x+1 aborted, x=",
         "x+1 unknown | x= | x=1",
         "x+1 y+1 pending | x= y=",
         "x+1 y= unknown, y+1 x=, x=1",

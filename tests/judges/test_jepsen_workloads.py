@@ -59,7 +59,7 @@ def judge(tmp_path, monkeypatch, capsys):
         ("write [1 2]; read > [1 2]", "read > [1 2]", "read > [2 1]", "--level converges"),
         ("add 1; add 2; read > #{1 2}", "read > #{2 1}", "read > #{1}", "--level converges"),
         ("enqueue 1; enqueue 2", "dequeue > 1", "dequeue > 2", "--model queue"),
-        ('append "a" :key 1', 'get nil :key 2 > ""', 'get nil :key 1 > ""', ""),
+        ('append "a" :key 1', 'get nil :key 2 > ""; get nil :key 1 > "a"', 'get nil :key 1 > ""', ""),
         ("txn [[:append :x 1]]", "txn [[:r :x nil]] > [[:r :x [1]]]", "txn [[:r :x nil]]", ""),
     ],
 )

@@ -248,7 +248,7 @@ def test_an_operation_without_its_arguments_is_named(model: str) -> None:
         model, "write"
     )
 
-    with pytest.raises(UserError, match=rf"the model failed at '{function} x -> None'.*IndexError"):
+    with pytest.raises(UserError, match=rf"is `{function} x -> None`; expected the arguments `{function} \w+"):
         word(f"a: [x {function}]", model)
 
 

@@ -1,14 +1,16 @@
 """`zactor judge` says what it has judged, and takes the value with which a system begins."""
 
+import itertools
 import json
 import re
 
 import pytest
 
 from tests.judges.test_jepsen_workloads import edn, judge  # noqa: F401 - a fixture
-from zactor.judges.edn import edn_entries
 
 # ruff: noqa: F811
+from zactor.judges import History
+from zactor.judges.edn import edn_entries
 
 APPEND = "txn [[:append :x 1]]"
 READ = "txn [[:r :x nil]]"
@@ -24,10 +26,10 @@ READ = "txn [[:r :x nil]]"
         (f"{APPEND} ! fail; {READ} ! info", "--level serializable"),
     ],
 )
-def test_a_history_without_an_answer_says_first_that_there_is_nothing_to_judge(judge, history, flags):
+def test_a_history_without_an_answer_is_unknown(judge, history, flags):
     code, said = judge(edn(history), *flags.split())
 
-    assert (code, said.splitlines()[0]) == (0, "nothing to judge: no operation was answered, of 2")
+    assert (code, said.splitlines()[0]) == (1, "unknown: no operation was answered, so there is nothing to judge")
     assert "0 answered, 1 failed, 1 unknown" in said
 
 
@@ -43,14 +45,8 @@ def test_json_counts_an_operation_that_never_ended_as_unknown(judge):
     ("history", "remark"),
     [
         ("write 1 ! fail; write 2 ! info; read", "no write was answered, of 2 calls"),
-        ("write 1; read ! info", "no read was answered, of 1 call"),
-        ("write 1; write 2", "no key that was written was also read"),
-        ("write 1 :key 1; read nil :key 2", "no key that was written was also read"),
+        ("write 1; cas [1 2]; read ! info", "no read was answered, of 1 call"),
         ("read; read", "nothing was written"),
-        (f"{APPEND} ! fail; {READ}", "nothing was written"),
-        (APPEND, "no key that was written was also read"),
-        (f"{APPEND}; undo [[:r :x nil]] > [[:r :x [1]]]", "each call of undo was judged as a transaction"),
-        (f"{APPEND} :key 1; {READ} :key 2 > [[:r :x [1]]]", "the field `key` is ignored"),
     ],
 )
 def test_what_a_history_cannot_show_stands_beside_its_verdict(judge, history, remark):
@@ -58,6 +54,74 @@ def test_what_a_history_cannot_show_stands_beside_its_verdict(judge, history, re
 
     assert (code, said[:3], said.count("unchecked")) == (0, "ok:", 1)
     assert f"unchecked: {remark}" in said
+
+
+@pytest.mark.parametrize(
+    ("history", "flags"),
+    [
+        ("write 1; read ! info", ""),
+        ("write 1; read ! fail", "--level session"),
+        ("write 1; write 2", "--level sequential"),
+        ("write 1 ! fail; read", ""),
+        ("write 1 :key 1; read nil :key 2", ""),
+        ("add 1; add 2", "--model counter"),
+        ("enqueue 1; dequeue ! info", "--model queue"),
+        (f"{APPEND} ! fail; {READ}", ""),
+        (APPEND, "--level serializable"),
+    ],
+)
+def test_a_history_in_which_no_answer_could_show_a_write_is_unknown(judge, history, flags):
+    code, said = judge(edn(history), *flags.split())
+
+    assert (code, said[:8]) == (1, "unknown:")
+
+
+@pytest.mark.parametrize(
+    ("history", "flags", "part"),
+    [
+        ("write 1 > false; read > 1", "", "the result of a write would be ignored"),
+        ("write 1 > false; read > 1", "--level session", "the result of a write would be ignored"),
+        ("write 1 > 2; read > 1", "", "the result of a write would be ignored"),
+        ("write 1; read 7 > 1", "", "whose value would be ignored"),
+        ('put "a"; delete "k"; get', "", "whose value would be ignored"),
+        ("write 1 :error :timeout; read > 1", "", "its `error` would be ignored"),
+        (f"{APPEND}; undo [[:r :x nil]] > [[:r :x [1]]]", "", "has another function"),
+        (f"{APPEND} :key 1; {READ} :key 2 > [[:r :x [1]]]", "--level serializable", "has another key"),
+    ],
+)
+def test_a_part_of_a_jepsen_event_that_would_be_ignored_is_refused(judge, history, flags, part):
+    code, said = judge(edn(history), *flags.split())
+
+    assert (code, part in said) == (2, True)
+
+
+def history_of(model, *calls):
+    lines = []
+    history = History(itertools.count().__next__, model, lines.append)
+    for function, *arguments, result in calls:
+        history.complete(history.invoke("a", function, *arguments), result)
+    return "".join(lines)
+
+
+@pytest.mark.parametrize(
+    ("model", "write", "read"),
+    [
+        ("register", ("write", 5), ("read", 5)),
+        ("cas", ("write", 5), ("read", 5)),
+        ("kv", ("put", 5), ("get", 5)),
+        ("kv", ("append", "a"), ("get", "a")),
+        ("kv", ("delete",), ("get", None)),
+        ("queue", ("enqueue", 5), ("dequeue", 5)),
+        ("names", ("put", "n", 5), ("get", "n", 5)),
+    ],
+)
+def test_each_model_refuses_the_results_and_arguments_that_it_would_ignore(judge, model, write, read):
+    def code(*calls):
+        return judge(history_of(model, *calls))[0]
+
+    assert [code((*write, result), read) for result in (None, True, False, 0, "error")] == [0, 0, 2, 2, 2]
+    assert code((*write, "more", None), read) == code((*write, None), (*read[:-1], "more", read[-1])) == 2
+    assert ":3: operation 0" in judge(history_of(model, (*write, False), read))[1]
 
 
 @pytest.mark.parametrize(
@@ -72,7 +136,11 @@ def test_a_history_whose_writes_were_seen_gets_no_remark(judge, history):
 def test_a_stale_read_among_operations_without_invocations_is_not_passed_in_silence(judge):
     ends = [line for line in edn("write 1; write 2; read > 1").splitlines() if ":invoke" not in line]
 
-    assert "the invoke of 3 operations is missing" in judge("\n".join(ends))[1]
+    assert judge("\n".join(ends))[0] == 3, "each has begun at the time of its end"
+
+    code, said = judge(re.sub(r":time \d+", "", "\n".join(ends)))
+
+    assert (code, "the invoke of 3 operations is missing" in said) == (1, True)
 
 
 @pytest.mark.parametrize(
@@ -81,7 +149,7 @@ def test_a_stale_read_among_operations_without_invocations_is_not_passed_in_sile
         (r"(:invoke.*):time \d+", r"\1", "", 3, ""),
         (r":process \d", ":process 0, :index 0", "--level session", 3, ""),
         (r":time [45]", ":time 2", "", 0, "the time goes back at 1 event"),
-        (r":time \d+", "", "--level bounded:1ms", 0, "all events have the same time"),
+        (r":time \d+", "", "--level bounded:1ms", 1, "all events have the same time"),
     ],
 )
 def test_wrong_times_and_indexes_hide_no_stale_read(judge, pattern, replacement, flags, code, remark):

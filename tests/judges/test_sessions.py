@@ -124,7 +124,7 @@ def test_other_operations_than_reads_and_writes_are_refused() -> None:
 
 
 def test_a_write_without_its_value_is_refused() -> None:
-    with pytest.raises(UserError, match="operation 0 of client a is 'write x -> None', a write without a value"):
+    with pytest.raises(UserError, match="operation 0 of client a is `write x -> None`; expected the arguments"):
         judge_sessions(drawn("a: [x write]"), GUARANTEES)
 
 

@@ -143,8 +143,11 @@ def _add(
         begun = operations[place]
         if begun.call.function != FUNCTION and _word(entry.get("f")) not in ("", begun.call.function):
             raise UserError(f"process {process} ends {entry['f']}, but has invoked {begun.call.function}")
-        if key and begun.call.key and begun.call.key not in (key, json.dumps(key)):
-            raise UserError(f"process {process} ends an operation on the key {key}, but has invoked {begun.call.key}")
+        if key and begun.call.key not in (key, json.dumps(key)):
+            invoked_key = begun.call.key or "it without a key"
+            raise UserError(f"process {process} ends an operation on the key {key}, but has invoked {invoked_key}")
+        if word == "ok" and entry.get("error") and begun.call.function not in ("read", "get"):  # as for a missing key
+            raise UserError(f"process {process} ends with 'ok', so its `error` would be ignored; use 'fail' or 'info'")
         if word == "ok":
             begun = replace(begun, call=replace(begun.call, result=steps, known=True), completed=position)
         operations[place] = replace(begun, ended_ns=at_ns, outcome=_OUTCOMES[word])

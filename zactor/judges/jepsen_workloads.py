@@ -179,6 +179,9 @@ def _call_of(operation: Operation, model: str, *, has_totals: bool) -> Call:
         call = replace(call, result=None if call.result == "" else call.result)
         value = None if call.function == "put" and value == "" else value
     if call.function in _WITHOUT_ARGUMENT:
+        is_result = call.function != "delete" and operation.call.answered(value)  # Knossos copies it to the invoke
+        if value is not None and not is_result:
+            raise WrongOperation(operation, f"is `{call}`, whose value would be ignored; a key belongs into `key`")
         return replace(call, arguments=())
     result = call.result if has_totals else _result_of(call)
     is_completed = isinstance(value, tuple) and isinstance(result, tuple)  # as with a version that the store has chosen

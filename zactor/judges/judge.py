@@ -31,6 +31,9 @@ MODEL_NAMES = (*BUILT_IN, LIST_APPEND)
 OF_PREFIXES = frozenset({"linearizable", "session", *GUARANTEES})
 """The judges for which a violation in a prefix of a history is a violation of the whole history, beside `bounded:`."""
 
+NO_ANSWERS = Verdict("unknown", "no operation was answered, so there is nothing to judge")
+"""The verdict in place of `ok` for a history without answers, which cannot contradict each other."""
+
 Judge = Callable[[Sequence[Operation], Model | None], Verdict]
 """A function that judges operations, by a model if it needs one. Raises `UserError` if model and history do not fit."""
 
@@ -41,6 +44,16 @@ def judge_named(name: str, steps_max: int | None = None, base: Path | None = Non
     `steps_max` limits the search of the judges that look for an order. `initial` is the first value of each key for the
     session guarantees, which have no model.
     """
+    found = _judge_named(name, steps_max, base, initial)
+
+    def judge(operations: Sequence[Operation], model: Model | None) -> Verdict:
+        verdict = found(operations, model)
+        return NO_ANSWERS if verdict.word == "ok" and all(each.outcome != "ok" for each in operations) else verdict
+
+    return judge
+
+
+def _judge_named(name: str, steps_max: int | None, base: Path | None, initial: object) -> Judge:
     criterion = _criterion(name)
     if criterion is not None:
         return lambda operations, model: _judge_order(operations, _required_model(model, name), criterion, steps_max)

@@ -30,7 +30,7 @@ from zactor.errors import UserError
 from zactor.judges import roles
 from zactor.judges.counterexample import GaveUp, smallest
 from zactor.judges.history import Call, Operation, WrongOperation, are_mixed, told_apart
-from zactor.judges.models import Model, Overwriting, Showing
+from zactor.judges.models import Model, Overwriting, Showing, check_forms, forms_of
 from zactor.judges.search import (
     NEVER,
     NOTHING_SHOWN,
@@ -92,6 +92,7 @@ def judge_order(
                 f"is '{operation.call}', but the model {type(model).__name__} supports only the operations {known}. "
                 "Is this the right model for the history?",
             )
+    check_forms(operations, forms_of(model))
     _check_results(model, operations)
     steps_max = steps_max or max(STEPS_MAX, STEPS_EACH * len(operations))
     if criterion != LINEARIZABLE and _is_linearizable(operations, model, steps_max // 4):

@@ -9,11 +9,11 @@ A plugin can add models: by `MODELS` in its package, by entry points, or as `./f
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Any, Protocol, runtime_checkable
 
 from zactor.judges.deductions import shown_of_appends, shown_of_names, shown_of_queue, shown_of_writes
-from zactor.judges.history import Call
+from zactor.judges.history import Call, Operation, WrongOperation
 from zactor.judges.search import NEVER, NOTHING_SHOWN, CallFacts, SearchItem
 
 
@@ -306,3 +306,53 @@ BUILT_IN: dict[str, Model] = {
     "names": NamesModel(),
 }
 """The models that come with zactor, by the names that histories and commands use."""
+
+
+# --- the parts of a call that the built-in models judge
+_REGISTER = {"read": "-> value", "write": "value"}
+_KEY_VALUE = {"get": "-> value", "put": "value", "append": "value", "delete": ""}
+
+SESSION_FORMS = _REGISTER | _KEY_VALUE
+
+_FORMS: dict[object, dict[str, str]] = {
+    Register.step: _REGISTER,
+    CasRegister.step: _REGISTER | {"cas": "expected value -> done"},
+    KeyValue.step: _KEY_VALUE,
+    Counter.step: {"read": "-> sum", "add": "amount -> sum"},
+    LockModel.step: {"acquire": "owner -> done", "release": "owner -> done"},
+    QueueModel.step: {"enqueue": "value", "dequeue": "-> value"},
+    NamesModel.step: {
+        "get": "name -> value",
+        "list": "-> pairs",
+        "put": "name value",
+        "create": "name value -> done",
+        "delete": "name -> done",
+        "rename": "name to -> done",
+    },
+}
+"""The arguments of each function, and its result if that is judged. A subclass with its own `step` may judge more."""
+
+
+def forms_of(model: Model) -> Mapping[str, str]:
+    """Return the forms of the calls of a model, as far as they are known."""
+    return _FORMS.get(getattr(model.step, "__func__", None), {})
+
+
+def check_forms(operations: Sequence[Operation], forms: Mapping[str, str]) -> None:
+    """Raise `WrongOperation` for an argument or a result that no judge would look at, or a missing argument."""
+    for operation in operations:
+        call = operation.call
+        if operation.outcome == "failed" or call.function not in forms:
+            continue
+        names, arrow, _ = forms[call.function].partition("->")
+        if len(call.arguments) != len(names.split()):
+            expected = f"{call.function} {names}".strip()
+            raise WrongOperation(
+                operation, f"is `{call}`; expected the arguments `{expected}`, and a key only as `key`"
+            )
+        confirms = call.result is None or call.result is True
+        repeats = call.result is not False and any(map(call.answered, call.arguments[-1:]))
+        if not (arrow or confirms or repeats):
+            problem = f"is `{call}`, but the result of a {call.function} would be ignored"
+            fix = "record it as failed if it did not happen, and else without a result; or write a model that judges it"
+            raise WrongOperation(operation, f"{problem}; {fix}", is_of_result=True)

@@ -1,7 +1,7 @@
 """Says what a verdict on a history rests on: how many operations were answered, and what the history leaves unchecked.
 
-A judge looks for answers that contradict each other, so a history without answers is `ok`. Nothing here changes a
-verdict.
+A judge looks for answers that contradict each other, so it finds nothing where no answer could. `why_unjudged` tells
+such a history, and the other functions change no verdict.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from zactor.judges.history import Call, Operation
 from zactor.judges.models import BUILT_IN
-from zactor.judges.transactions.lists import FUNCTION, transactions_in
+from zactor.judges.transactions.lists import transactions_in
 from zactor.judges.verdict import SHOWN_MAX
 from zactor.values.phrases import counted, shortened
 
@@ -41,25 +41,41 @@ def outcome_counts(operations: Sequence[Operation]) -> OutcomeCounts:
     return OutcomeCounts(counts["ok"], counts["failed"], counts["unknown"] + counts["pending"])
 
 
-def unchecked(operations: Sequence[Operation], *, are_transactions: bool, has_own_rules: bool) -> Iterator[str]:
-    """Yield a sentence for each part of a judged history about which its verdict says nothing.
+def why_unjudged(operations: Sequence[Operation], level: str, *, are_transactions: bool) -> str:
+    """Return why a built-in model or level could not have found a lost write in a history with answers, or ""."""
+    if are_transactions:
+        transactions = transactions_in(operations)
+        written = {key for each in transactions if each.operation.outcome != "failed" for key in each.appends}
+        read = {step.key for each in transactions for step in each.reads}
+        has_writes = any(each.appends for each in transactions)
+    else:
+        written, read = _written_and_read(operations)
+        has_writes = any(each.call.function in _WRITES for each in operations)
+    if has_writes and written.isdisjoint(read):
+        return "no key that was written was also read" if written else "each write has failed"
+    is_bounded = level.startswith("bounded:")
+    needs_invokes = is_bounded or level in ("linearizable", "strict-serializable")
+    if needs_invokes and all(each.invoked < 0 for each in operations):
+        return "no operation has an invoke, so the history does not show when each began"
+    if is_bounded and len({at_ns for each in operations for at_ns in (each.invoked_ns, each.ended_ns or 0)}) == 1:
+        return "all events have the same time, so no read can be too late"
+    return ""
 
-    `has_own_rules` says that a user's model or judge gives the functions their meaning.
-    """
-    answered = [each for each in operations if each.outcome == "ok"]
-    if not answered:
-        yield f"no operation was answered, of {len(operations)}" if operations else "the history has no operations"
-        return
+
+def unchecked(operations: Sequence[Operation], *, follows_times: bool) -> Iterator[str]:
+    """Yield a sentence for each part of a judged history about which its verdict says nothing."""
     calls = Counter(each.call.function for each in operations)
-    silent = sorted(calls.keys() - {each.call.function for each in answered})
-    for function in silent:
+    for function in sorted(calls.keys() - {each.call.function for each in operations if each.outcome == "ok"}):
         yield f"no {function} was answered, of {counted(calls[function], 'call')}"
+    if calls and calls.keys() <= _READS:
+        yield "nothing was written"
     if count := sum(each.invoked < 0 for each in operations):
         yield f"the invoke of {counted(count, 'operation')} is missing, so the history does not show when each began"
-    if are_transactions:
-        yield from _of_transactions(operations)
-    elif not (silent or has_own_rules) and not calls.keys().isdisjoint(_READS | _WRITES):
-        yield from _of_keys(*_written_and_read(operations))
+    if follows_times:
+        events = [(each.invoked, each.invoked_ns) for each in operations if each.invoked >= 0]
+        events += [(each.completed, each.ended_ns or 0) for each in operations if each.completed is not None]
+        if count := sum(later < earlier for (_, earlier), (_, later) in pairwise(sorted(events))):
+            yield f"the time goes back at {counted(count, 'event')}; the judge has followed the times, not the lines"
 
 
 def has_read_back(operations: Sequence[Operation]) -> bool | None:
@@ -74,40 +90,6 @@ def _written_and_read(operations: Sequence[Operation]) -> tuple[set[Any], set[An
     answered = (each.call for each in operations if each.outcome == "ok")
     written = {each.call.key for each in operations if each.call.function in _WRITES and each.outcome != "failed"}
     return written, {each.key for each in answered if each.function in _READS or each.result is not None}
-
-
-def doubts_of_times(operations: Sequence[Operation], *, needs_times: bool) -> Iterator[str]:
-    """Yield a sentence if the times cannot be right, for a judge that orders the events by their times."""
-    events = [(each.invoked, each.invoked_ns) for each in operations if each.invoked >= 0]
-    events += [(each.completed, each.ended_ns or 0) for each in operations if each.completed is not None]
-    times = [at_ns for _, at_ns in sorted(events)]
-    if count := sum(later < earlier for earlier, later in pairwise(times)):
-        yield f"the time goes back at {counted(count, 'event')}; the judge has followed the times, and not the lines"
-    elif needs_times and len(set(times)) == 1:
-        yield "all events have the same time, so no read can be too late"
-
-
-def _of_transactions(operations: Sequence[Operation]) -> Iterator[str]:
-    transactions = transactions_in(operations)
-    written = {key for each in transactions if each.operation.outcome == "ok" for key in each.appends}
-    read = {step.key for each in transactions for step in each.reads}
-    written |= {step.key for each in transactions for step in each.reads if step.values}  # by an unknown transaction
-    yield from _of_keys(written, read)
-    if names := sorted({each.call.function for each in operations} - {FUNCTION}):
-        listed = shortened(", ".join(names), _NAMES_LENGTH_MAX)
-        yield f"each call of {listed} was judged as a transaction, by its steps alone"
-    if len({each.call.key for each in operations}) > 1:
-        yield (
-            "the field `key` is ignored, so all transactions share their lists; if each key is a store of its own, "
-            'make it a part of the keys in the steps, as in ["append", ["store-1", "x"], 1]'
-        )
-
-
-def _of_keys(written: set[Any], read: set[Any]) -> Iterator[str]:
-    if not written:
-        yield "nothing was written"
-    elif written.isdisjoint(read):
-        yield "no key that was written was also read"
 
 
 def initial_value_hint(operations: Sequence[Operation], evidence: Sequence[Operation], model: str) -> str | None:

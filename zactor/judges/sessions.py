@@ -20,6 +20,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from zactor.judges.counterexample import reduced
 from zactor.judges.history import Operation, WrongOperation
+from zactor.judges.models import SESSION_FORMS, check_forms
 from zactor.judges.verdict import Verdict
 
 READ_YOUR_WRITES = "read-your-writes"
@@ -48,12 +49,7 @@ def judge_sessions(operations: Sequence[Operation], guarantees: Collection[str],
             raise WrongOperation(
                 operation, f"is '{operation.call}', but the session checker supports only the operations {known}"
             )
-        if operation.call.function in ("write", "put") and not operation.call.arguments:
-            raise WrongOperation(
-                operation,
-                f"is '{operation.call}', a write without a value; pass the written value to "
-                "`invoke` when you record the operation",
-            )
+    check_forms(judged, SESSION_FORMS)
     sources: dict[int, int] = {}  # by the id of a read
     doubtful = 0
     for read in judged:

@@ -13,7 +13,7 @@ from typing import Any
 
 from zactor.errors import raised_class
 from zactor.judges.history import History, Operation
-from zactor.judges.judge import judge_named, model_named
+from zactor.judges.judge import NO_ANSWERS, judge_named, model_named
 from zactor.judges.verdict import Verdict
 from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
 from zactor.plugins import registry
@@ -163,7 +163,7 @@ class ClientHistory:
         for name in judges:
             for operations in whole if not timelines or _spans_timelines(name, folder) else timelines:
                 verdict = judge_named(name, base=folder)(operations, model)
-                if verdict.word != "ok":
+                if verdict.word != "ok" and verdict is not NO_ANSWERS:  # a run without answers is "idle"
                     return name, verdict
         return None
 

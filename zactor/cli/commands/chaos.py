@@ -57,12 +57,12 @@ def chaos(
 
     Unlike in `sim`, a kill cannot be timed to hit a disk sync, and messages that are sent across a partition are lost.
     """
-    say("chaos runs real processes: their files, databases and connections are real, and only their state is a copy")
     before = dict(os.environ)
     topology = recorded(with_notices_said(given_file(file).load_to_run()), record)  # its workload runs here
     check_runs_live(topology)
     with quietly():
         runner.check(topology)
+    say("chaos runs real processes: their files, databases and connections are real, and only their state is a copy")
     for warning in (*runner.trial_warnings(topology), *runner.judgeless_notices(topology)):
         say(warning)
     if runner.trial_of(topology).down:

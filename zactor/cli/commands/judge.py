@@ -20,8 +20,9 @@ from zactor.judges.jepsen import is_jepsen, read_jepsen
 from zactor.judges.jepsen_workloads import for_convergence, refuse_weak_counter, translated, translated_initial
 from zactor.judges.judge import BOUNDED, MODEL_NAMES, NAMES, holds_for_prefixes, judge_named, model_named
 from zactor.judges.linearizability import STEPS_EACH, STEPS_MAX
-from zactor.judges.models import Model
-from zactor.judges.remarks import doubts_of_times, initial_value_hint, outcome_counts, unchecked
+from zactor.judges.models import BUILT_IN, Model
+from zactor.judges.remarks import initial_value_hint, outcome_counts, unchecked, why_unjudged
+from zactor.judges.sessions import GUARANTEES
 from zactor.judges.transactions.isolation import ISOLATION_LEVELS
 from zactor.judges.transactions.lists import ListAppendModel
 from zactor.judges.verdict import Verdict, lines
@@ -78,9 +79,9 @@ def judge(
 
     The exit code is 0 if the history is correct, 3 for a violation, and 1 if the checker cannot decide.
 
-    The command also says how many operations were answered, failed, or have an unknown outcome, and what the history
-    leaves unchecked. If no operation was answered, it says first that there is nothing to judge. None of this changes
-    the verdict or the exit code.
+    It cannot decide if no operation was answered, or if nothing that was written was read. It refuses an argument or a
+    result that a built-in model would ignore, with the exit code 2. It also says how many operations were answered,
+    failed, or have an unknown outcome, and what the history leaves unchecked.
 
     If the file is damaged, the lines before the damage are checked. If they have no violation, the exit code is 2.
 
@@ -109,7 +110,7 @@ def judge(
         source = context.get_parameter_source("level")
         if recorded.lines is not None and model is None and source is not None and source.name == "DEFAULT":
             refuse_weak_counter(recorded, verdict)
-        remarks = _unchecked(recorded, found, name, level)
+        verdict, remarks = _with_gaps(verdict, recorded.operations, found, name, level)
     except WrongOperation as wrong:
         raise UserError(f"{_name_of(file)}:{recorded.line_of(wrong.event)}: {wrong}") from None
     if as_json:
@@ -154,23 +155,27 @@ def _is_built_in(level: str) -> bool:
     return level in NAMES or level.startswith(BOUNDED)
 
 
-def _unchecked(recorded: HistoryFile, model: Model | None, name: str, level: str) -> list[str]:
-    """Return the sentences about the parts of a history that the judge could not check."""
+def _with_gaps(
+    verdict: Verdict, operations: list[Operation], model: Model | None, name: str, level: str
+) -> tuple[Verdict, list[str]]:
+    """Return the verdict, which is not `ok` if nothing could have been found, and the sentences about further gaps."""
     is_isolation = level in ISOLATION_LEVELS and level not in registry.judges()
-    has_own_rules = not _is_built_in(level) or level in ISOLATION_LEVELS or name not in ("", *MODEL_NAMES)
     is_by_model = level in ("linearizable", "sequential") or level.startswith(BOUNDED)
     are_transactions = is_isolation or (is_by_model and isinstance(model, ListAppendModel))
-    found = list(unchecked(recorded.operations, are_transactions=are_transactions, has_own_rules=has_own_rules))
-    if is_by_model and not (are_transactions and level == "linearizable"):
-        found += doubts_of_times(recorded.operations, needs_times=level.startswith(BOUNDED))
-    return found
+    is_known = are_transactions or level in ("session", *GUARANTEES) or (is_by_model and name in BUILT_IN)
+    if (
+        verdict.word == "ok"
+        and is_known
+        and (gap := why_unjudged(operations, level, are_transactions=are_transactions))
+    ):
+        verdict = Verdict("unknown", gap)
+    follows_times = is_by_model and not (are_transactions and level == "linearizable")
+    return verdict, list(unchecked(operations, follows_times=follows_times))
 
 
 def _report(verdict: Verdict, recorded: HistoryFile, remarks: list[str]) -> list[str]:
     """Return the lines for people: the verdict, and what it rests on."""
     counts = outcome_counts(recorded.operations)
-    if not counts.answered and verdict.word != "violation":  # a user's judge may demand answers
-        return [f"nothing to judge: {remarks[0]}", *lines(verdict), f"operations: {counts}"]
     return [*lines(verdict), f"operations: {counts}", *(f"unchecked: {each}" for each in remarks)]
 
 

@@ -32,6 +32,12 @@ _FORM = 'expected a list of steps such as [["append", "x", 1], ["r", "x", null]]
 _NO_NAMES = frozenset((bool, type(None)))  # in Python, True equals 1
 _PLAIN_WORD = re.compile(r"[A-Za-z_][\w./:-]*")
 
+_IGNORED = {
+    "function": f"name each call {FUNCTION} if its steps say all that it did",
+    "key": 'make the key a part of those in the steps, as in ["append", ["store-1", "x"], 1]',
+}
+"""The parts of a call that must be the same in all transactions, each with the advice."""
+
 
 class ListRead(NamedTuple):
     """A read that has returned `values`. Its transaction had appended `own_count` values to the key before."""
@@ -65,6 +71,10 @@ def transactions_in(operations: Sequence[Operation]) -> list[ListTransaction]:
     appended: set[tuple[Hashable, Any]] = set()
     for operation in operations:
         transaction = _transaction_of(operation)
+        for part, fix in _IGNORED.items():
+            if getattr(operation.call, part) != getattr(operations[0].call, part):
+                problem = f"has another {part} than the first, but only the steps of a transaction are judged"
+                raise WrongOperation(operation, f"{problem}; {fix}")
         for key, values in transaction.appends.items():
             for value in values:
                 if (key, value) in appended:
