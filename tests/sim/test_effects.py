@@ -4,6 +4,7 @@ import gc
 import importlib
 import socket
 import sqlite3
+import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -191,6 +192,39 @@ def test_each_place_of_user_code_is_guarded(project, call):
     with pytest.raises(SimulationEscape):
         project.order()
 
+    assert project.is_unchanged()
+
+
+@pytest.mark.parametrize(
+    ("top", "line", "ending"),
+    [
+        ("FD = os.open('real/a', os.O_WRONLY)", "os.write(FD, b'new')", "os.close(FD)"),
+        (
+            "import concurrent.futures as cf; POOL = cf.ThreadPoolExecutor(1); POOL.submit(int).result()",
+            "POOL.submit(os.remove, 'real/a').result()",
+            "POOL.shutdown()",
+        ),
+    ],
+)
+def test_a_descriptor_or_a_thread_of_the_import_is_guarded(project, top, line, ending):
+    project.write(line, top=f"{top}; end = lambda: {ending}")
+
+    with pytest.raises(SimulationEscape, match=r"leaking_shop.py:8 uses"):
+        project.order()
+
+    sys.modules["leaking_shop"].end()
+    assert project.is_unchanged()
+
+
+@pytest.mark.extra
+def test_the_exit_of_a_command_is_guarded(project):
+    project.write("os.remove('real/a')", "atexit.register(work)", "import atexit")
+
+    for line in ("sim app.yaml --seed 1 --record full", "replay shop -r .zactor/app/sim/seed-1"):
+        done = subprocess.run(
+            [sys.executable, "-m", "zactor", *line.split()], capture_output=True, text=True, check=False
+        )
+        assert "leaking_shop.py:8 uses the file" in done.stderr
     assert project.is_unchanged()
 
 

@@ -204,7 +204,15 @@ def command() -> NoReturn:
         atexit.register(gc.unfreeze)
         main()  # Python itself ends this process, and so closes the files that the user's code has left open
     _LazyGroup.owns_process = True
-    end_after(main)
+    end_after(_main_with_guarded_exit if name in ("sim", "replay") else main)
+
+
+def _main_with_guarded_exit() -> None:
+    try:
+        main()
+    finally:
+        if (effects := sys.modules.get("zactor.sim.effects")) is not None:
+            effects.guard_exit()
 
 
 def show_all(stream: object) -> None:

@@ -24,7 +24,15 @@ from typing import Any
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from zactor.errors import is_own_file
-from zactor.sim.escapes import frames_of_program, is_package_data, is_users_file, noted_escape, place_of, programs
+from zactor.sim.escapes import (
+    SimulationEscape,
+    frames_of_program,
+    is_package_data,
+    is_users_file,
+    noted_escape,
+    place_of,
+    programs,
+)
 from zactor.sim.simulated_thread import simulated_thread
 from zactor.system.files import path_of
 from zactor.topology.model import Topology
@@ -32,7 +40,7 @@ from zactor.topology.model import Topology
 _FILES: dict[str, tuple[tuple[int, int | None], ...]] = {
     **dict.fromkeys(("open", "os.truncate", "os.chflags", "os.setxattr", "os.removexattr"), ((0, None),)),
     **dict.fromkeys(("os.mkfifo", "os.mknod", "dbm.gnu.open", "dbm.ndbm.open", "sqlite3.connect"), ((0, None),)),
-    **dict.fromkeys(("os.listdir", "os.scandir"), ((0, None),)),
+    **dict.fromkeys(("os.listdir", "os.scandir", "os.write", "os.pwrite"), ((0, None),)),
     **dict.fromkeys(("zactor.open", "os.remove", "os.rmdir", "shutil.rmtree"), ((0, 1),)),
     **dict.fromkeys(("os.mkdir", "os.chmod"), ((0, 2),)),
     **dict.fromkeys(("os.chown", "os.utime"), ((0, 3),)),
@@ -52,13 +60,14 @@ _OTHERS = {
     **dict.fromkeys(("subprocess.Popen", "_posixsubprocess.fork_exec", "os.system", "os.exec"), "another process"),
     **dict.fromkeys(("os.fork", "os.forkpty", "os.posix_spawn", "os.kill", "os.killpg"), "another process"),
     **dict.fromkeys(("threading.start", "_thread.start_new_thread", "_thread.start_joinable_thread"), "a thread"),
+    "concurrent.futures.submit": "a thread",  # an import may have started it
 }
 
 _EVENTS = frozenset((*_FILES, *_OTHERS))
 
 _UNAUDITED = (
-    *("os:mkfifo", "os:mknod", "dbm.gnu:open", "dbm.ndbm:open", "_posixsubprocess:fork_exec"),
-    *("threading:Thread.start", "_thread:start_new_thread"),
+    *("os:mkfifo", "os:mknod", "os:write", "os:pwrite", "dbm.gnu:open", "dbm.ndbm:open", "_posixsubprocess:fork_exec"),
+    *("threading:Thread.start", "_thread:start_new_thread", "concurrent.futures:ThreadPoolExecutor.submit"),
 )
 """The functions for which Python, or an older release of it, raises no event."""
 
@@ -98,6 +107,7 @@ class EffectGuard:
     error_for: Callable[[str], BaseException] = noted_escape
     """Makes the error of a refusal, and notes it, since the user's code may catch the error."""
     thread: int = field(default_factory=threading.get_ident)
+    """The thread of the actors. In any other, a call is stopped only if it comes from a user's file."""
 
     def allows(self, path: str) -> bool:
         """Return whether a path without links lies in one of the real folders."""
@@ -150,6 +160,7 @@ class EffectGuard:
                 real = os.path.realpath(path)
             is_harmless = (
                 (event.endswith("open") and path in _DEVICES)
+                or (event.endswith("write") and (values[at] <= 2 or not os.path.isfile(path)))
                 or (event == "os.mkdir" and os.path.isdir(path))
                 or (_changes_nothing(event, values) and is_package_data(path))
             )
@@ -172,6 +183,12 @@ def effects_refused(guard: EffectGuard) -> Iterator[None]:
         yield
     finally:
         _guards.remove(guard)
+
+
+def guard_exit() -> None:
+    """Guard the user's code until this process ends. A function of `atexit` would save the data of the last run."""
+    add_hook()
+    _guards.append(EffectGuard(error_for=SimulationEscape, thread=0))
 
 
 def real_folders_of(topology: Topology) -> tuple[str, ...]:

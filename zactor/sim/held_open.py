@@ -100,6 +100,8 @@ def _resource_of(value: Any) -> tuple[str, str]:
         return (f"the database {written[0]!r}", written[0]) if written else ("", "")
     if not kinds.isdisjoint(("_dbm.dbm", "_gdbm.gdbm")):
         return "a database of dbm", ""
+    if "multiprocessing.process.BaseProcess" in kinds and value.is_alive():
+        return "another process", ""
     if not hasattr(type(value), "fileno") or (descriptor := value.fileno()) <= 2:
         return "", ""
     found = os.fstat(descriptor)
