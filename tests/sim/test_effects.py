@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from zactor import Actor, method
 from zactor.cli.main import run
 from zactor.testing import Simulated, SimulationEscape, library_setting
 from zactor.testing.stage import in_virtual_time
@@ -320,6 +321,38 @@ def test_an_import_may_hold_what_changes_nothing(project, top):
     project.write(top=top)
 
     project.order()
+
+
+HELD = []
+
+
+class Tidy(Actor):
+    @method
+    def count(self) -> int:
+        return 0
+
+
+class Untidy(Tidy):
+    @method
+    def count(self) -> int:
+        return sum(len(HELD) for _ in "a")
+
+
+def test_of_a_test_s_module_only_what_its_actor_names_counts():
+    with socket.socket(socket.AF_UNIX) as own, Simulated(1) as stage:
+        HELD[:] = [own]
+        assert stage.ask(stage.add("tidy", Tidy), Tidy.count()) == 0
+        with pytest.raises(SimulationEscape, match="the variable HELD uses a socket"):
+            stage.ask(stage.add("untidy", Untidy), Untidy.count())
+
+
+@pytest.mark.costly
+def test_a_trial_searches_each_module_that_it_has_loaded(project, capsys):
+    project.write(keys=", judges: [./leaking_db.py:holds]")
+    Path("leaking_db.py").write_text("OUT = open('real/a', 'a')\ndef holds(actors: dict) -> None: pass")
+
+    assert run(["sim", "app.yaml", "--seed", "1"]) == 3
+    assert "leaking_db.py:1: the variable OUT" in capsys.readouterr().out
 
 
 def test_the_temporary_folder_of_a_test_is_allowed_and_the_fixture_virtual_is_real(project, monkeypatch):

@@ -249,7 +249,7 @@ def run_replay(run: Callable[[], ReplayOutcome], request: ReplayRequest) -> Repl
 def kind_for(request: ReplayRequest, recording: Recording, node: str) -> tuple[type[Actor] | None, Supervision | None]:
     """Do `Project.kind_of`. Raises `SimulationEscape` if the import has opened something that a replay could change."""
     found = request.project.kind_of(recording, node)
-    if held := held_open(_guard_of(request, SimulationEscape), request.project.modules):
+    if held := held_open(_guard_of(request, SimulationEscape), request.project.kinds):
         raise SimulationEscape(held)
     return found
 

@@ -15,11 +15,12 @@ import stat
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from types import FrameType, FunctionType, ModuleType
+from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from zactor.errors import is_own_file
 from zactor.introspection.heap import objects_of, parts_of
+from zactor.plugins import registry
 from zactor.sim.effects import LOGGERS, EffectGuard
 from zactor.sim.escapes import is_users_file
 from zactor.system.files import open_handles, path_of
@@ -28,9 +29,9 @@ _NOT_ENTERED = (*LOGGERS, "asyncio.", "_pytest.", "zactor.testing.")
 """The objects of these modules hold logs, the sockets that wake a loop, and all that a test uses."""
 
 
-def held_open(guard: EffectGuard, modules: Iterable[str]) -> str:
-    """Return the text of an escape if these modules, or a user's module that they reach, hold something open; or ""."""
-    for value, file, name in _reached(set(modules)):
+def held_open(guard: EffectGuard, roots: Iterable[type | ModuleType]) -> str:
+    """Return the text of an escape if the user's modules that the roots reach hold something open; or ""."""
+    for value, file, name in _reached(list(roots)):
         try:
             what, path = _resource_of(value)
         except Exception:  # noqa: S112 - it is closed, or has no descriptor
@@ -44,26 +45,26 @@ def held_open(guard: EffectGuard, modules: Iterable[str]) -> str:
     return ""
 
 
-def modules_in(folder: str) -> list[str]:
-    """Return the names of the user's imported modules that lie in a folder."""
-    files = {name: _file_of(module) for name, module in sys.modules.copy().items()}
-    return [name for name, file in files.items() if file.startswith(folder + os.sep) and is_users_file(file)]
+def modules_in(folder: str) -> list[ModuleType]:
+    """Return the modules in a folder that the registry has imported, such as those of state machines."""
+    modules = (sys.modules[name] for name in sorted(registry.imported_modules & sys.modules.keys()))
+    return [each for each in modules if _file_of(each).startswith(folder + os.sep) and is_users_file(_file_of(each))]
 
 
 def _file_of(module: object) -> str:
     return (vars(module).get("__file__") or "") if type(module) is ModuleType else ""
 
 
-def _reached(modules: set[str]) -> Iterator[tuple[Any, str, str]]:
+def _reached(roots: list[type | ModuleType]) -> Iterator[tuple[Any, str, str]]:
     """Yield each object that may be open, with the file and the name of the nearest variable that leads to it."""
-    packages = {name.partition(".")[0] for name in modules}  # the user's own package may be installed
+    packages = {each.__module__.partition(".")[0] for each in roots if isinstance(each, type)}  # they may be installed
 
     def is_entered(module: object) -> bool:
         file = _file_of(module)
         is_users = bool(file) and (is_users_file(file) or vars(module)["__name__"].partition(".")[0] in packages)
         return is_users and not is_own_file(file)
 
-    waiting: list[tuple[Any, str, str]] = [(sys.modules.get(name), "", "") for name in sorted(modules)]
+    waiting: list[tuple[Any, str, str]] = [(each, "", "") for each in roots]
     seen: set[int] = set()
     while waiting:
         value, file, name = waiting.pop()
@@ -74,19 +75,26 @@ def _reached(modules: set[str]) -> Iterator[tuple[Any, str, str]]:
         parts: list[Any] = []
         if issubclass(kind, ModuleType | type):
             module = value if issubclass(kind, ModuleType) else sys.modules.get(str(value.__module__))
-            if is_entered(module):
+            # Of a test's module, only those variables count that the code of its actors names.
+            if is_entered(module) and "@pytest_ar" not in vars(value):
                 variables = [(key, part) for key, part in vars(value).items() if not key.startswith("__")]
                 waiting += ((part, _file_of(module), key) for key, part in reversed(variables))
                 parts = [module, *(() if value is module else value.__bases__)]
         elif kind is FunctionType:
             parts = [value.__defaults__, value.__kwdefaults__, value.__closure__, vars(value)]
-            if is_entered(sys.modules.get(value.__module__)):  # it may import a module when it is called
-                parts += map(sys.modules.get, (value.__module__, *value.__code__.co_names))
+            if is_entered(module := sys.modules.get(value.__module__)):
+                names = _names_in(value.__code__)
+                parts += (module, *map(sys.modules.get, names))  # it may import a module when it is called
+                waiting += ((value.__globals__.get(key), _file_of(module), key) for key in names)
         else:
             if kind.__module__ != "builtins":
                 yield value, file, name
             parts = parts_of(value)
         waiting += ((part, file, name) for part in parts if type(part) not in (str, int, float, bytes))
+
+
+def _names_in(code: CodeType) -> list[str]:
+    return [*code.co_names, *(name for each in code.co_consts if type(each) is CodeType for name in _names_in(each))]
 
 
 def _resource_of(value: Any) -> tuple[str, str]:

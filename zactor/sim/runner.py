@@ -342,7 +342,7 @@ class TrialClasses:
         self.kind = cache(lambda kind, folder: registry.find(kind, Path(folder)))
         self.guard = EffectGuard(real_folders_of(topology), "under `real_folders` in `sim`")
         kinds = (self.workload, *(self.kind(each.kind, each.folder) for each in topology.instances))
-        self.held_open = held_open(self.guard, (*(each.__module__ for each in kinds), *modules_in(topology.folder)))
+        self.held_open = held_open(self.guard, (*kinds, *modules_in(topology.folder)))
 
     def new_invariants(self, names: Iterable[str]) -> dict[str, Invariant]:
         """Return some of `invariants` or `settles`, with a new object for each class."""

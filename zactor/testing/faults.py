@@ -165,7 +165,7 @@ class Simulated(Stage):
                 self._kinds[each.name][0] if each.name in self._kinds else find(each.kind, Path(each.folder))
                 for each in self._unsearched
             )
-            if held := held_open(self._effects, (kind.__module__ for kind in kinds)):
+            if held := held_open(self._effects, kinds):
                 raise noted_escape(held)
             self._unsearched.clear()
         with super()._running():

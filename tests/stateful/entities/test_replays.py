@@ -263,6 +263,6 @@ def test_the_command_names_a_message_that_never_came_unless_it_cannot_replay_at_
     monkeypatch.setattr(Player, "on_turn_end", DEEDS["rest"])
     record("count")
     for kind, says in ((Player, r"1 in all, ending with players.Act \S+$"), (Actor, "is not durable any more")):
-        project = Mock(kind_of=Mock(return_value=[kind]))
+        project = Mock(kind_of=Mock(return_value=[kind]), kinds={kind})
         with pytest.raises(UserError, match=says):
             replay_entity(ReplayRequest(project, tmp_path, "players:ada", None, [], print, 1, None, False))
