@@ -229,15 +229,13 @@ class LinkedWorkers:
         pause_s: float,
         asked_ns: int,
         capacity: Capacity | None,
-        error: Exception | None,
+        _error: Exception | None,
     ) -> None:
         if epoch != linked.epoch:
             return
         if capacity is not None:
             linked.trip_ns = self._actor.now_ns() - asked_ns
             self._join(linked, capacity)
-        elif isinstance(error, Unhandled):  # an older release does not know the query: the worker counts as serial
-            self._join(linked, Capacity(incarnation=-epoch))
         else:
             self._actor.after(pause_s, QueryAgain(worker=linked.ref.name, epoch=epoch, pause_s=pause_s))
 

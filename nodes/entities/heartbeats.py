@@ -88,9 +88,8 @@ class SharedHeartbeats:
         self._sleepers[shard] = sleeper
 
     def can_share(self, number: int) -> bool:
-        """Return whether a process answers, and has reported that it knows these heartbeats."""
-        report = self._census.reports.get(number)
-        return report is not None and report.may_sleep and number not in self._census.silent_ns
+        """Return whether a process answers."""
+        return number in self._census.reports and number not in self._census.silent_ns
 
     def lead(self, shard: int, term: int, leader: str, followers: Mapping[int, int]) -> None:
         """Send the heartbeats of a group from now on. `followers` has the time of each process's last answer."""

@@ -360,7 +360,7 @@ def df(flags: FilesFlags = DEFAULT_FLAGS, as_json: JsonOption = False) -> None:
         space = await files.space()
         health = await files.health()
         for _ in range(CHECK_POLLS):
-            if health is None or all(each.state != "checking" for each in health.servers):
+            if all(each.state != "checking" for each in health.servers):
                 break
             await asyncio.sleep(POLL_EVERY_S)
             space = await files.space()
@@ -368,7 +368,7 @@ def df(flags: FilesFlags = DEFAULT_FLAGS, as_json: JsonOption = False) -> None:
         usage = await files.usage()
         row = cli_output.json_of_space(space, health, usage)
         _print_either(as_json, row, cli_output.space_lines(space, health, usage))
-        return VIOLATION if health is not None and health.out_of_reach else OK
+        return VIOLATION if health.out_of_reach else OK
 
     _run(work, *flags)
 
@@ -388,7 +388,7 @@ def drain(
 
     async def work(files: FilesClient) -> int:
         health = await files.health()
-        if health is not None and all(each.server != server for each in health.servers):
+        if all(each.server != server for each in health.servers):
             raise Refused(f"there is no file server {server}; see: zactor fs df")
         if stranded := await _why_stranded(files, health, server):
             raise Refused(f"{server} cannot be drained: {stranded}")
@@ -412,7 +412,7 @@ def undrain(server: ServerArgument, flags: FilesFlags = DEFAULT_FLAGS) -> None:
     async def work(files: FilesClient) -> None:
         await _set_leaving(files, server, is_leaving=False)
         health = await files.health()
-        if health is not None and not any(each.server == server and each.is_up for each in health.servers):
+        if not any(each.server == server and each.is_up for each in health.servers):
             say(f"{server} is out of service, so it gets files only when it is back; see: zactor fs df")
 
     _run(work, *flags)
@@ -480,9 +480,9 @@ async def _wait_until_drained(files: FilesClient, server: str, progress: Callabl
         await asyncio.sleep(POLL_EVERY_S)
 
 
-async def _why_stranded(files: FilesClient, health: Health | None, server: str) -> str:
+async def _why_stranded(files: FilesClient, health: Health, server: str) -> str:
     """Return why some chunks of a server have no readable copy, with the fix. Return "" if all can be copied."""
-    if health is None or not health.out_of_reach:
+    if not health.out_of_reach:
         return ""
     own = next((each for each in health.servers if each.server == server), None)
     if own is not None and own.is_up:

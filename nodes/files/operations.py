@@ -895,7 +895,7 @@ class QuestionById(msgspec.Struct, frozen=True, array_like=True):
 class GetEntry(QuestionById, frozen=True, tag="entry"):
     """Look up `name` in the folder `id`, or with "" what has the id itself. Answer: `Found`.
 
-    `knows_links`: the mount shows `Stat.links`. Without it, a file with several names is refused with `NotUpgraded`.
+    Without `knows_links`, a server of 0.9.0 refuses a file with several names.
     """
 
     name: Path = ""

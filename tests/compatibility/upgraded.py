@@ -1,17 +1,16 @@
 """A topology that begins on an earlier release, and whose installation is replaced while it runs."""
 
 import sys
-from pathlib import Path
 
 from tests.cli.transcript import Place
-from tests.support.older import python_with
+from tests.support.older import unpacked
 
 
 class Installation:
     """The folder from which commands and nodes import zactor. It links to the code of a release at first."""
 
     def __init__(self, release, topology, tmp_path_factory):
-        self.older = Path(python_with(release, tmp_path_factory)).parent
+        self.older = unpacked(release, tmp_path_factory.getbasetemp())
         self._link = tmp_path_factory.mktemp("installation") / "installed"
         self._link.symlink_to(self.older)
         self.place = Place(has_own_code=True)

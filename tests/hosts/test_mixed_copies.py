@@ -1,4 +1,4 @@
-"""Copies on three hosts: one host runs zactor 0.2.0, or is gone while the state is saved."""
+"""Copies on three hosts: one host is gone while the state is saved."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests.hosts.lab import Lab, lab, missing
-from tests.support.older import python_with
 
 pytestmark = [pytest.mark.extra, pytest.mark.skipif(missing() != "", reason=missing())]
 
@@ -17,7 +16,7 @@ TOPOLOGY = """\
 name: mixed
 hosts:
   a: {address: 10.0.0.1}
-  b: {address: 10.0.0.2, python: %s}
+  b: {address: 10.0.0.2}
   c: {address: 10.0.0.3}
 nodes:
   box: {kind: ./shop.py:Box, copies: 3, shards: 3, hosts: [a, b, c]}
@@ -92,22 +91,8 @@ def work(hosts: Lab, turn: int) -> None:
     zactor(hosts, f"kv put turn {turn} --timeout 60s")
 
 
-def test_a_process_of_the_last_release_is_a_copy_beside_new_ones(hosts: Lab, tmp_path_factory) -> None:
-    (hosts.home("a") / "topology.yaml").write_text(TOPOLOGY % python_with("0.2.0", tmp_path_factory))
-    zactor(hosts, "up -d --timeout 90s")
-    work(hosts, 1)
-
-    for turn, number in ((2, 1), (3, 0)):  # the older process is away, and then each commit needs it
-        nodes = f"box/{number} orders/{number} kv/{number}"
-        zactor(hosts, f"stop {nodes}")
-        work(hosts, turn)
-        zactor(hosts, f"start {nodes} --timeout 60s")
-
-    assert "parked" not in zactor(hosts, "lost")
-
-
 def test_saves_do_without_a_paused_process_and_a_lost_host(hosts: Lab) -> None:
-    (hosts.home("a") / "topology.yaml").write_text(TOPOLOGY % sys.executable)
+    (hosts.home("a") / "topology.yaml").write_text(TOPOLOGY)
     zactor(hosts, "up -d --timeout 90s")
     work(hosts, 1)
     zactor(hosts, "fault pause box/1")

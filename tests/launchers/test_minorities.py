@@ -1,4 +1,4 @@
-"""`ready` waits for the shards, a save does without a minority, and older versions are barred from new state."""
+"""`ready` waits for the shards, and a save does without a minority."""
 
 from __future__ import annotations
 

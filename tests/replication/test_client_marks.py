@@ -16,7 +16,7 @@ from tests.replication.lone_client import (
     other_group,
 )
 from tests.replication.scripted import HELD
-from zactor.errors import Refused, Unhandled
+from zactor.errors import Refused
 from zactor.message import Ref
 from zactor.replication import client as client_module
 from zactor.replication.client import MARK_S, LogPlace, Mark, RetryBudget, SessionClient, forget
@@ -92,9 +92,7 @@ def test_a_new_client_learns_the_origin_from_a_mark_and_opens_its_session_afterw
     assert (caller.finish(mark.place()), new.origin, caller.asked[0].message.origin) == (place, place[0], 0)
 
 
-@pytest.mark.parametrize(
-    ("start", "applied"), [(3, 3), (0, 0), (12, 9), (None, 9), (Unhandled("too old"), 9), (other_group(8), 9)]
-)
+@pytest.mark.parametrize(("start", "applied"), [(3, 3), (0, 0), (12, 9), (None, 9), (other_group(8), 9)])
 def test_a_place_that_is_found_late_is_the_start_of_a_term_that_has_begun_since(caller, client, start, applied):
     caller.answer(NotLeader("c leads", "c"), NOBODY, NOBODY, b"9", start)
     caller.run(5.0)

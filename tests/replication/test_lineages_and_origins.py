@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from nodes.raft import messages as raft
-from tests.nodes.raft.ledger import Ledger
 from tests.replication.lone_member import (
     CANDIDACY,
     EMPTY_CHUNK,
@@ -17,11 +16,8 @@ from tests.replication.lone_member import (
     show_of,  # noqa: F401 - a fixture
 )
 from tests.replication.puppets import PEER, entries, slow_down
-from zactor.errors import Refused
-from zactor.plugins.registry import machine
 from zactor.replication import LogFiles, NotLeader, OpenSession, OtherGroup, Query, Watch
 from zactor.replication.batches import decode_batch
-from zactor.replication.identity import PeerIdentity
 from zactor.replication.lineage import Superseded
 from zactor.replication.messages import FindTermStart, Recover, Unavailable
 from zactor.replication.origin import origin_of
@@ -112,14 +108,3 @@ def test_the_log_decides_the_origin_from_its_first_command_on(show_of) -> None:
         show.ask(Watch(body=b"0", origin=origin_of(show.ask(raft.Hello()).genesis)))
 
     assert raised.value.origin == 0
-
-
-@pytest.mark.parametrize("case", ["old client", "new client", "old group", "other machine"])
-def test_only_an_old_client_of_a_store_with_an_origin_is_told_that_it_watches_a_former_group(show_of, case) -> None:
-    show = show_of(Ledger if case == "other machine" else machine("kv.store"))
-    if case == "old group":
-        show.first.identity = PeerIdentity(1, {})
-    origin = origin_of(show.leading().ask(raft.Hello()).genesis)
-
-    with pytest.raises(Refused, match="was begun again" if case == "old client" else "has not received"):
-        show.ask(Watch(body=b"0", at_least=1, wait_ns=1, origin=origin if case == "new client" else None))

@@ -139,6 +139,6 @@ def test_tensors_in_each_place_and_the_recipes_for_tables(folder: Path) -> None:
     python = folder / "venv" / "bin" / "python"
     libraries = ("hypothesis", "pandas", "pillow", "pyarrow", "pydantic", "pytest", "pytest-timeout", "pytest-xdist")
     run(python, "-m", "pip", "install", "--quiet", "--no-compile", *libraries)
-    cases = Path(__file__).with_name("tensor_cases.py"), ROOT / "tests" / "compatibility" / "tensors_of_0_5.py"
+    cases = Path(__file__).with_name("tensor_cases.py"), ROOT / "tests" / "stateful/durable/class_tensor_cases.py"
 
     run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *cases, cwd=ROOT)

@@ -54,7 +54,7 @@ from zactor.recording.values import LostValue, unkept
 from zactor.values.codec import encoded, exactly
 
 DUE = f"{BUILT_IN}Due"
-"""The wire name under which older recordings have a durable actor's timer. The body has only the message's name."""
+"""The wire name of a durable actor's timer whose recording has only the name of the message."""
 
 _ROW_ID = 0
 _ROW_ROOT = 2

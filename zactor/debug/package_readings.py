@@ -24,7 +24,6 @@ class PackageReadings:
     def __init__(self) -> None:
         self._values: defaultdict[str, deque[Any]] = defaultdict(deque)
         self._latest_ns = 0
-        self._has_uptime = False  # in older recordings, the stored clocks start at 0
 
     def begin_turn(self, readings: Iterable[Any], now_ns: int) -> deque[Any]:
         """Keep the readings of packages, and return the actor's own."""
@@ -37,7 +36,6 @@ class PackageReadings:
                     self._values[source].append(value)
                 if "clock" in each:
                     self._latest_ns = each["clock"] % UPTIME_NS
-                    self._has_uptime |= each["clock"] >= UPTIME_NS
             else:
                 own.append(each)
         return own
@@ -56,4 +54,4 @@ class PackageReadings:
             raise Differs(f"a package's call for {what}", "there is no such call here", "the package makes this call")
         if source != "clock":
             return made_up
-        return {source: self._latest_ns + (value if self._has_uptime else value % UPTIME_NS)}
+        return {source: self._latest_ns + value}

@@ -95,6 +95,6 @@ class _Link(NamedTuple):
 def _links(event: Event) -> Iterator[_Link]:
     """Yield the id, cause and root of the message that an event names, or nothing if the event names no message."""
     names = ("id", "cause", "root") if own_name(event) == "dead_letter" else ("message_id", "cause", "root_id")
-    with contextlib.suppress(UserError, KeyError, TypeError):  # an older event, or a user's fields
+    with contextlib.suppress(UserError, KeyError, TypeError):  # an event without ids, or a user's fields
         own, cause, root = (event[name] for name in names)
         yield _Link(parse_id(own), parse_id(cause) if cause else 0, parse_id(root))

@@ -282,7 +282,7 @@ class RunFolder:
 def shown_level(line: LogMark) -> str:
     """Return the level at which the viewer shows a line. Whatever makes a card red belongs under "Problems"."""
     if line.own_event == "printed" and str(line.fields.get("text")).startswith("Fatal Python error"):
-        return "error"  # these words are all that an older run has of a crash
+        return "error"  # these words are all that a log may have of a crash
     if line.own_event in ("process_blocked", "mailbox_full") and line.level == "info":
         return "warning"
     return line.level

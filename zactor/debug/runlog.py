@@ -29,7 +29,7 @@ OLDER = ".older.jsonl"
 ROTATED = "log_rotated"
 """The first event of each file after a rotation. In the older half, this event shows that earlier events are gone.
 
-Its field `events_before` counts the events in all earlier files of the log. zactor 0.8.0 and older do not write it.
+Its field `events_before` counts the events in all earlier files of the log. A log may lack that field.
 """
 
 BOOKKEEPING = (ROTATED, "messages_held")

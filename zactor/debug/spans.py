@@ -23,7 +23,7 @@ _SORTS: dict[str, Sort] = {"down": "down"}
 _SORTS |= dict.fromkeys(("cut", "partition", "refuse", "sends", "hears", "receives"), "cut")
 _SORTS |= dict.fromkeys(("far", "narrow"), "slow")
 _SORTS |= dict.fromkeys(("slow", "slow_disk", "stall_disk", "busy", "slowed", "pause", PAUSED), "slow")
-"""The sorts of faults, by their names, and by the first words of the texts in logs up to zactor 0.7."""
+"""The sorts of faults, by their names, and by the first words of an event that has only a text."""
 
 
 class LogMark(msgspec.Struct, gc=False):
@@ -63,7 +63,7 @@ class Span(msgspec.Struct):
 
 
 def _fields_in_words(text: str) -> dict[str, Any]:
-    """Return the fields of a fault whose event has only a text, as a pause has, and each fault up to zactor 0.7."""
+    """Return the fields of a fault whose event has only a text, as that of a pause has."""
     words = text.replace(",", "").split() or [""]
     is_all = text.endswith("all others")
     return {"do": words[0], "others": [] if is_all else words[3:], "all_but": is_all}

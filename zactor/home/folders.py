@@ -187,7 +187,7 @@ class Home:
         lock = self.running()
         if lock is None:
             return self.folder / self._sockets_name
-        return self.folder / (lock.sockets or self.note_folder)  # an older launcher names no folder
+        return self.folder / (lock.sockets or self.note_folder)  # a lock may name no folder
 
     @property
     def note_folder(self) -> Path:

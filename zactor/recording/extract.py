@@ -211,7 +211,7 @@ class ActorExtract:
             self.outputs += [(what, digest) for name, what, digest in record[1] if name == self.name]
         elif kind == DROPPED:
             _, first, *more = record
-            name, count = more or (self.name, 1)  # older recordings have only the id
+            name, count = more or (self.name, 1)  # an entry may have only the id
             if name == self.name and count == 0:
                 self._mailbox.withdraw(first)
             elif name == self.name:

@@ -39,7 +39,7 @@ class Code(msgspec.Struct, frozen=True, array_like=True):
     nodes: list[str]
     handlers: dict[str, Handling]
     is_shipped: bool | None = None
-    """Whether the class is a part of zactor. Older recordings do not say."""
+    """Whether the class is a part of zactor. None if the recording does not say."""
 
 
 def is_shipped(kind: type) -> bool:

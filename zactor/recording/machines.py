@@ -52,7 +52,7 @@ def _shape_of(machine: Any, name: str) -> BodyShape:
     try:
         layout = layout_of(annotation).text
         structs = [each for each in parts_in(annotation) if isinstance(each, msgspec.StructMeta)]
-    except Exception:  # the attribute is no type: an older machine has it for a purpose of its own
+    except Exception:  # the attribute is no type: the machine has it for a purpose of its own
         return BodyShape()
     if not structs and msgspec.msgpack.decode(layout).__class__ is str:
         return BodyShape()

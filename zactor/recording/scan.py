@@ -123,7 +123,7 @@ class RecordedNode(msgspec.Struct):
 
 
 class RecordingFacts(msgspec.Struct):
-    """The facts in a recording's head: instances, layouts and code. Older recordings have no `code`."""
+    """The facts in a recording's head: instances, layouts and code. `code` may be missing."""
 
     instances: list[RecordedNode] = []
     layouts: dict[str, tuple[str, bytes]] = {}
@@ -262,7 +262,7 @@ class Scanner:
             self._input(actor, tag, values)
         elif kind == CHECKPOINT:
             self._replace_mailbox(entry[ACTOR], entry[CHECKPOINT_ROWS])
-        elif kind == DROPPED and len(fields) == 3:  # older recordings do not name the actor
+        elif kind == DROPPED and len(fields) == 3:  # a shorter entry does not name the actor
             self._dropped(*fields)
         elif kind == LAP:
             self._now, number, span_ns, *_ = fields

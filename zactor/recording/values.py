@@ -345,7 +345,7 @@ class _Tagged(list[Any]):
 decode_entries: Callable[[bytes], Payload] = msgspec.msgpack.Decoder(list[Any], ext_hook=extension).decode
 
 _PLAIN: dict[str, Callable[..., Any]] = {
-    "int": int,  # of older recordings
+    "int": int,  # only read
     "str": lambda encoded: encoded.decode("utf-8", "surrogatepass"),
     "ref": lambda name, drop: Ref(name, drop=drop),
     "limit": lambda name, drop: LIMIT_LINKS.get(f"The recorded link to the limit {name}")(name, drop=drop),
@@ -395,7 +395,7 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
     if tag == "enum" and issubclass(kind, enum.Enum):
         return kind(items[0])
     if tag == "model" and is_model(kind):
-        return models.from_stored_dump(kind, items[0])  # of older recordings
+        return models.from_stored_dump(kind, items[0])  # only read
     if tag == "object" and (is_model(kind) or hasattr(kind, "__dataclass_fields__")):
         return with_attributes(object.__new__(kind), dict(zip(more[0], items, strict=True)))
     if tag == "struct" and is_struct(kind):

@@ -62,7 +62,7 @@ class _Slot(msgspec.Struct, array_like=True):
 
 
 def vitals_in(run: Path) -> dict[str, list[VitalSigns]]:
-    """Return the samples of each process of a run, oldest first. A process of an older zactor has none."""
+    """Return the samples of each process of a run, oldest first. A process may have none."""
     rings = (read_vitals(path) for path in sorted(run.glob(f"*{SUFFIX}")))
     return {samples[-1].process: samples for samples in rings if samples}
 

@@ -20,8 +20,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from hashlib import blake2b
 
-from zactor.errors import Refused
-
 ORIGIN_MIN = 1 << 40
 """The lowest origin. No group without an origin counts so far, unless it was restored or recovered."""
 
@@ -39,14 +37,3 @@ def origin_of(genesis: Mapping[str, int]) -> int:
         return 0
     mixed = int.from_bytes(blake2b(repr(tokens).encode(), digest_size=8).digest(), "big")
     return ORIGIN_MIN + mixed % (ORIGIN_MAX - ORIGIN_MIN)
-
-
-def refusal_of_former_watch(machine: object, seen: int, applied: int) -> Refused | None:
-    """Return the end of a watch whose client has `seen` more than the group has `applied`, if the machine has one.
-
-    A client that names no origin gets no `OtherGroup`. But such a client must have seen another group. Only
-    `kv.store` names a class for that refusal, in `_refusal_of_former_watch`. Its clients read `detail` as a revision.
-    """
-    refusal: type[Refused] | None = getattr(machine, "_refusal_of_former_watch", None)
-    because = f"this store has not come to revision {seen}, so it was begun again: read what is there, and go on"
-    return None if refusal is None else refusal(because, str(applied + 1))

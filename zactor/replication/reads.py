@@ -27,7 +27,6 @@ from zactor.message import Message, Ref
 from zactor.replication.statemachine import StateMachine, WatchAnswer, Watched
 
 from .messages import FindTermStart, Query, Unavailable, Watch
-from .origin import refusal_of_former_watch
 from .replica import AnswerReceiver
 from .roster import Roster
 from .sessions import Sessions
@@ -45,7 +44,7 @@ WAIT_NS = 5 * 10**9
 NEVER_NS = 1 << 63
 """A time by which every wait is over."""
 
-_Asked = tuple[Query | Watch | FindTermStart | None, AnswerReceiver]
+_Asked = tuple[Query | FindTermStart | None, AnswerReceiver]
 """A request that waits for the leader's round of heartbeats. None stands for a follower's ask for the index."""
 
 
@@ -183,7 +182,7 @@ class Reads:
             self._confirm(message, later)
         return later
 
-    def _confirm(self, message: Query | Watch, later: Later[bytes]) -> None:
+    def _confirm(self, message: Query, later: Later[bytes]) -> None:
         """Let a request wait until the state here has all changes that were answered before the request."""
         if self._is_crowded:
             later.fail(Overloaded(f"{WAITING_MAX} queries wait here already"))
@@ -267,10 +266,8 @@ class Reads:
                     later.reply(index)
                 elif isinstance(message, Query):
                     self._answer(message, later)
-                elif isinstance(message, FindTermStart):
-                    later.reply(self._applied_at_term_start(message.within_ns))
                 else:
-                    self._watch(message, self._actor.now_ns() + message.wait_ns, later)
+                    later.reply(self._applied_at_term_start(message.within_ns))
 
     def refuse(self, tokens: Iterable[int]) -> None:
         """Fail queries, since this peer no longer leads."""
@@ -370,20 +367,11 @@ class Reads:
             later.fail(Overloaded(f"{WAITING_MAX} watches wait here already"))
         elif state.applied >= message.at_least and not state.is_before_jump:
             self._watch(message, until_ns, later)
-        elif message.origin is None and state.origin and not state.is_before_jump and self._refusal(message):
-            # A client that names no origin is ahead. The leader's index shows whether it has seen another group.
-            self._confirm(message, later)
         else:
             self._for_commands.add(message.at_least, self._park(until_ns, message, later))
         return later
 
-    def _refusal(self, message: Watch) -> Refused | None:
-        return refusal_of_former_watch(self._machine, message.at_least, self._state.applied)
-
     def _watch(self, message: Watch, until_ns: int, later: AnswerReceiver) -> None:
-        if self._state.applied < message.at_least and (refusal := self._refusal(message)):
-            later.fail(refusal)
-            return
         self._watch_token += 1
         try:
             answer = self._guard.watch(self._watch_token, message.body)

@@ -15,10 +15,10 @@ from typing import Any, Protocol, TypeAlias
 
 import msgspec
 
-from zactor.errors import Failure, Forbidden, Refused
+from zactor.errors import Failure, Forbidden
 from zactor.message import Ref
 from zactor.replication.client import Caller, RetryBudget
-from zactor.replication.messages import Level, NotLeader, Unavailable
+from zactor.replication.messages import Level, Unavailable
 
 from ..chunks import block_checksums, seal_crc, unpack_checksums
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, NotFound, ReadChecksums, ReadChunk, Replaced
@@ -228,7 +228,7 @@ class FilesClient:
         An append removes the custom metadata that was stored with the file by `put(attributes=...)`.
 
         Raises:
-            NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
+            NotUpgraded: The metadata servers have not enabled this call yet.
         """
         if not self._metadata.can_share:
             await self._metadata.check_sharing()
@@ -295,7 +295,7 @@ class FilesClient:
         Raises:
             IsAFolder: The source or `path` is a folder.
             OtherVersion: The source, or `path`, does not have the expected version.
-            NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
+            NotUpgraded: The metadata servers have not enabled this call yet.
         """
         await self._metadata.check_sharing()
         file = NewFile(path, replace, mode, attributes, expected, parents, mtime_ns)
@@ -522,7 +522,7 @@ class FilesClient:
             AlreadyExists: `path` exists, and `replace` is False.
             IsAFolder: The source or `path` is a folder.
             TooManyLinks: The file already has 10,000 hard links, which is the limit.
-            NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
+            NotUpgraded: The metadata servers have not enabled this call yet.
         """
         await self._metadata.check_format()
         return await self._metadata.change(MakeHardLink(source, path, replace), Stat)
@@ -561,7 +561,7 @@ class FilesClient:
         Raises:
             BadPath: A name does not begin with `user.`, or has more than 255 bytes.
             AttributesTooLarge: All names and values together would have more than 4 KiB.
-            NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
+            NotUpgraded: The metadata servers have not enabled this call yet.
         """
         await self._metadata.check_format()
         found = await self._metadata.latest(GetStat(path), Stat)
@@ -601,7 +601,7 @@ class FilesClient:
             AlreadyExists: There is a snapshot with this name.
             NotAFolder: The path is a file.
             TooMany: The file system has 1,000 snapshots.
-            NotUpgraded: A metadata server runs a version of zactor that is too old for this call.
+            NotUpgraded: The metadata servers have not enabled this call yet.
         """
         await self._metadata.check_sharing()
         await self._metadata.change(TakeSnapshot(path, name), Done)
@@ -620,8 +620,6 @@ class FilesClient:
 
     async def snapshots(self) -> Sequence[Snapshot]:
         """Return all snapshots, the oldest first."""
-        if await self.usage() is None:
-            return ()
         return (await self._metadata.query(GetSnapshots(), Snapshots)).items
 
     async def remove_snapshot(self, name: str) -> None:
@@ -633,17 +631,9 @@ class FilesClient:
         await self._metadata.change(RemoveSnapshot(name), Done)
 
     # --- the whole file system
-    async def usage(self) -> Usage | None:
-        """Return the total size of all files. Content that several files share counts once.
-
-        The result is None if the metadata server runs a version of zactor that is too old for this call.
-        """
-        try:
-            return await self._metadata.query(GetUsage(), Usage)
-        except (NotLeader, Unavailable):
-            raise
-        except Refused:
-            return None
+    async def usage(self) -> Usage:
+        """Return the total size of all files. Content that several files share counts once."""
+        return await self._metadata.query(GetUsage(), Usage)
 
     async def shares(self, path: str) -> Shares:
         """Return how many bytes of a file belong to it alone, and how many it shares with other files, such as copies.
@@ -671,11 +661,8 @@ class FilesClient:
         await self._metadata.query(GetProblems(limit=1), Problems)
         return await self._metadata.query(GetSpace(), Space)
 
-    async def health(self) -> Health | None:
-        """Return the state of each file server, and the number of chunks that have too few copies.
-
-        The result is None if the leading metadata server runs a version of zactor that is too old for this call.
-        """
+    async def health(self) -> Health:
+        """Return the state of each file server, and the number of chunks that have too few copies."""
         return await self._metadata.health()
 
     async def problems(self) -> AsyncIterator[Problem]:

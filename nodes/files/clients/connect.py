@@ -354,11 +354,8 @@ class Files:
         self.run(lambda files: files.remove_snapshot(name))
 
     # --- the whole file system
-    def usage(self) -> Usage | None:
-        """Return the total size of all files. Content that several files share counts once.
-
-        The result is None if the metadata server runs a version of zactor that is too old for this call.
-        """
+    def usage(self) -> Usage:
+        """Return the total size of all files. Content that several files share counts once."""
         return self.run(lambda files: files.usage())
 
     def space(self) -> Space:

@@ -15,7 +15,7 @@ import msgspec
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, decoder, encode
 from zactor.replication.client import Caller, RetryBudget, SessionClient, forget
-from zactor.replication.messages import Level, NotLeader, Unavailable
+from zactor.replication.messages import Level
 
 from ..escaping import spelled, unspell, unspelled
 from ..messages import LeaseExpired, NoRoom, NotUpgraded
@@ -221,15 +221,10 @@ class MetadataClient:
         """Return the `Stat` of a file and the list of its chunks with their servers, but no bytes."""
         return await self.query(GetContent(path, reads_ranges=True), Content)
 
-    async def health(self) -> Health | None:
-        """Ask the leader for the states of the file servers and for missing copies. None if its zactor is too old."""
-        try:
-            health: Health = decode_health(await self._session.query(ASK_HEALTH))
-            return health
-        except (NotLeader, Unavailable):
-            raise
-        except Refused:
-            return None
+    async def health(self) -> Health:
+        """Ask the leader for the states of the file servers and for missing copies."""
+        health: Health = decode_health(await self._session.query(ASK_HEALTH))
+        return health
 
     async def latest(self, query: Question, kind: type[AnswerT]) -> AnswerT:
         """Send a query at the level `linearizable`, whatever the client's level is, and return its answer."""
@@ -240,13 +235,13 @@ class MetadataClient:
     async def check_sharing(self) -> None:
         """Raise `NotUpgraded` unless all metadata servers know copies that share content, appends and snapshots."""
         if not self.can_share:
-            await self._check_upgrade(ASK_SHARING, "appends and snapshots need zactor 0.4 or later")
+            await self._check_upgrade(ASK_SHARING, "appends and snapshots")
             self.can_share = True
 
     async def check_format(self) -> None:
         """Raise `NotUpgraded` unless all metadata servers know hard links and extended attributes."""
         if not self._has_format:
-            await self._check_upgrade(ASK_FORMAT, "hard links and extended attributes need zactor 0.6 or later")
+            await self._check_upgrade(ASK_FORMAT, "hard links and extended attributes")
             self._has_format = True
 
     async def _check_upgrade(self, question: bytes, needed: str) -> None:
@@ -261,34 +256,21 @@ class MetadataClient:
 
     async def check_ids(self) -> None:
         """Raise `NotUpgraded` unless all metadata servers know the requests by id."""
-        await self._wait_for_upgrade(ASK_IDS, "a mount needs zactor 0.5 or later")
+        await self._wait_for_upgrade(ASK_IDS, "mounts")
 
     async def has_format(self) -> bool:
         """Return whether all metadata servers know the latest format, and so ranges. Once they do, nobody is asked."""
         if not self._has_format:
-            try:
-                self._has_format = not _decode_text(await self._session.query(ASK_FORMAT))
-            except (NotLeader, Unavailable):
-                raise
-            except Refused:  # by a leader that does not know the query
-                return False
+            self._has_format = not _decode_text(await self._session.query(ASK_FORMAT))
         return self._has_format
 
     async def _wait_for_upgrade(self, question: bytes, needed: str) -> None:
         retries = RetryBudget(self._caller, UPGRADE_WAIT_S)
-        need = f"{needed} on all metadata servers"
         while True:
-            try:
-                obstacle = _decode_text(await self._session.query(question))
-            except (NotLeader, Unavailable):
-                raise
-            except Refused:
-                raise NotUpgraded(
-                    f"{need}. The current leader of the metadata servers runs an older version, so upgrade that server"
-                ) from None
+            obstacle = _decode_text(await self._session.query(question))
             if not obstacle:
                 return
-            await retries.pause(NotUpgraded(f"{need}: {obstacle}"))
+            await retries.pause(NotUpgraded(f"the metadata servers have not enabled {needed} yet: {obstacle}"))
 
     # --- the session
     def follow(self, metadata: Sequence[Ref[Any]]) -> None:
@@ -395,19 +377,12 @@ class MetadataClient:
 
     async def _outlook_on_room(self) -> str:
         """Ask the leader to free overwritten bytes, and return its `RoomOutlook`."""
-        try:
-            outlook: str = _decode_text(await self._session.query(ASK_ROOM))
-        except (NotLeader, Unavailable):
-            raise
-        except Refused:  # by a leader that does not know the query
-            return "none"
+        outlook: str = _decode_text(await self._session.query(ASK_ROOM))
         return outlook
 
     async def _refuse_if_servers_lost(self, error: NoRoom) -> None:
         """Raise `NoRoom` if waiting cannot help: the servers that are up or may be back soon are too few."""
         health = await self.health()
-        if health is None:
-            return
         usable = [server for server in health.servers if server.state != "lost"]
         if len(usable) < health.copies:
             warnings = health.warnings()

@@ -205,7 +205,7 @@ class Reader:
     async def _without_name(self) -> Content | None:
         """Return the chunks of the pinned version, which has lost its name. None if the metadata server cannot tell."""
         if self._is_pinned:
-            with suppress(Refused):  # an older server does not know the query, and the pin may be lost
+            with suppress(Refused):  # the pin may be lost
                 return await self._metadata.query(GetPinned(self.stat.inode, reads_ranges=True), Content)
         return None
 

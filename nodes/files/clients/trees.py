@@ -105,7 +105,7 @@ async def remove_tree(files: FilesClient, path: str) -> int:
 async def copy(files: FilesClient, source: str, to: str, *, progress: Progress | None = None) -> Stat:
     """Copy one file with its mode and attributes. The copy appears whole or not at all, and shares the content.
 
-    While a metadata server is too old for that, the bytes are copied through the client.
+    Until the metadata servers have enabled that, the bytes are copied through the client.
     """
     try:
         stat = await files.copy(source, to)

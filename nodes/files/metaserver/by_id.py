@@ -9,7 +9,6 @@ Ids mean nothing after the state has gone back in time, and locks are lost then.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -258,10 +257,7 @@ class RequestsById:
     def answer(self, query: op.IdQuestion, index: int) -> op.Answer:
         """Answer a query from the state at the log's `index`. Raises `Refused`."""
         if not self._superblock.era:
-            raise NotUpgraded(
-                "this request needs zactor 0.5 or later on all metadata servers, but some run an older version "
-                "or have not answered"
-            )
+            raise NotUpgraded("the metadata servers have not enabled file ids yet, since some have not answered")
         self._check_era(query.era)
         match query:
             case op.GetEntry():
@@ -269,15 +265,11 @@ class RequestsById:
                     found = self._found(self._resolve(op.Place(query.id, query.name)), index)
                 else:
                     found = self._found_by_id(query.id, index)
-                _check_links(query, (found.stat,))
                 return found
             case op.GetWay():
-                way = self._way(query, index)
-                _check_links(query, (way.steps[-1].stat,))
-                return way
+                return self._way(query, index)
             case op.GetEntries():
                 page = self._tree.page_of(self._folder(query.id), query.after, PAGE_SIZE_MAX)
-                _check_links(query, page.items)
                 return op.Entries(self._found_by_id(query.id, index), page)
             case op.GetFile():
                 return self.content(query, index)
@@ -351,16 +343,6 @@ class RequestsById:
             raise AlreadyExists(f"{place.name} already exists")
         self._tree.check_writable(resolved, place.name)
         return resolved
-
-
-def _check_links(query: op.GetEntry | op.GetWay | op.GetEntries, stats: Iterable[op.Stat | None]) -> None:
-    """Refuse a mount that would show a single name for a file with several. tar and rsync would believe that."""
-    for stat in () if query.knows_links else stats:
-        if stat is not None and stat.links > 1:
-            raise NotUpgraded(
-                f"the file {stat.name} has hard links, which this mount's version of zactor does not support; "
-                "upgrade this mount to zactor 0.6 or later"
-            )
 
 
 def _given(**values: int | None) -> dict[str, int]:

@@ -100,10 +100,7 @@ class Inodes:
         chunks, ranges = self.layout(list(RangeList.unpacked(file)))
         if ranges and not reads_ranges:
             subject = name.decode() or "the file"
-            raise NotUpgraded(
-                f"{subject} was written in place (modified through a mount), and this client is too old for such "
-                "files; upgrade this client to zactor 0.6 or later to read it"
-            )
+            raise NotUpgraded(f"{subject} was written in place, and this request does not accept ranges")
         return op.Content(stat, chunks, ranges)
 
     def layout(self, ranges: Sequence[FileRange]) -> tuple[tuple[op.Chunk, ...], tuple[FileRange, ...]]:

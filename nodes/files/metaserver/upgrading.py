@@ -1,8 +1,8 @@
 """Finds out when all replicas of the metadata server know shared content, ids or the latest format, and allows those.
 
-An older replica cannot decode the new changes, and skips them. Its state would differ from that of the others, and as a
-leader it would delete content. So all replicas act as the older version does, until the leader has had an answer from
-each replica and has put `AllowSharing` (0.4), `AllowIds` (0.5) or `AllowFormat` (0.6) into the log.
+A stored file system may be at any stage, and a new one passes through them. All replicas keep the rules of a stage
+until the leader has had an answer from each replica, and has put `AllowSharing`, `AllowIds` or `AllowFormat` into the
+log.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from .actor import Metadata
 
 ASK_SHARING = encode(("sharing",))
-"""The body of the `Query` whose answer says why shared content cannot be used yet, or is "". Version 0.3 refuses it."""
+"""The body of the `Query` whose answer says why shared content cannot be used yet, or is ""."""
 
 ASK_IDS = encode(("ids",))
-"""The same for lasting ids. Version 0.4 refuses it."""
+"""The same for lasting ids."""
 
 ASK_FORMAT = encode(("format", FORMAT))
-"""The same for the latest stored format. Version 0.5 refuses it."""
+"""The same for the latest stored format."""
 
 ANSWER_TIMEOUT_S = 1.0
 
@@ -61,16 +61,16 @@ class FormatUpgrade:
         superblock = self._actor.namespace.superblock
         changes: list[Change] = []
         if not superblock.era:
-            if not await self._all_know(ASK_IDS, "0.5"):
+            if not await self._all_know(ASK_IDS):
                 lacks_sharing = superblock.sharing is Sharing.UNKNOWN
-                return [AllowSharing()] if lacks_sharing and await self._all_know(ASK_SHARING, "0.4") else []
+                return [AllowSharing()] if lacks_sharing and await self._all_know(ASK_SHARING) else []
             changes.append(AllowIds())  # which includes `AllowSharing`
-        if await self._all_know(ASK_FORMAT, "0.6"):
+        if await self._all_know(ASK_FORMAT):
             changes.append(AllowFormat(FORMAT))
         return [*changes, SetClock(self._actor.wall_ns())] if changes else []
 
-    async def _all_know(self, body: bytes, version: str) -> bool:
-        """Return whether each other replica answers a query that is new in `version`. If not, set `obstacle`."""
+    async def _all_know(self, body: bytes) -> bool:
+        """Return whether each other replica answers a query about a stage. If not, set `obstacle`."""
         question = Query(body=body, level="eventual")
         peers: list[Ref[Any]] = list(self._actor.peers)
         answers = [(peer.name, self._actor.ask(peer, question, ANSWER_TIMEOUT_S)) for peer in peers]
@@ -79,7 +79,7 @@ class FormatUpgrade:
             try:
                 await answer
             except Refused:
-                obstacles.append(f"{name} runs a version before {version}, so upgrade it")
+                obstacles.append(f"{name} does not know this format, so upgrade it")
             except Failure:
                 obstacles.append(f"{name} must run once to show its version, so start it")
         if obstacles:

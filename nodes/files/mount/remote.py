@@ -174,8 +174,7 @@ class Remote:
             if not await self.metadata.has_format():
                 raise OSError(
                     number,
-                    "hard links and extended attributes need zactor 0.6 or later on all metadata servers, but some "
-                    "run an older version or have not answered",
+                    "hard links and extended attributes are not enabled yet: a metadata server has not answered",
                     str(subject),
                 )
 

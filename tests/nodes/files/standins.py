@@ -27,7 +27,10 @@ from nodes.files.messages import (
     StoreSmall,
     WriteChunk,
 )
+from nodes.files.metaserver.health import ASK_HEALTH, Health
 from nodes.files.metaserver.namespace import Namespace
+from nodes.files.metaserver.reclaiming import ASK_ROOM
+from nodes.files.metaserver.upgrading import ASK_FORMAT
 from nodes.files.operations import Configure, Format, Lost, Operation, Report, decode_outcomes
 from tests.replication.callers import AskSoon
 from zactor.errors import ConnectionLost, Corrupt, Failure, Refused
@@ -95,6 +98,10 @@ class Server:
         if chunk not in self.sealed:
             raise MissingChunk(f"no chunk {chunk:016x}")
         return self.sealed[chunk]
+
+
+LEADERS_ANSWERS = {ASK_FORMAT: "it is not allowed yet", ASK_ROOM: "none", ASK_HEALTH: Health((), 0, 0, 0)}
+"""The answers to the queries that a leader answers itself, without its namespace."""
 
 
 class Cluster(AskSoon):
@@ -185,6 +192,8 @@ class Cluster(AskSoon):
             case Submit():
                 found = self.sessions.check(message)
                 return found if isinstance(found, tuple) else self._log(encode_change(message))
+            case Query(body=body) if body in LEADERS_ANSWERS:
+                return encode(LEADERS_ANSWERS[body])
             case Query(body=body):
                 return self.namespace.query(body)
         return None

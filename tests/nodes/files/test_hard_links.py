@@ -241,7 +241,7 @@ def test_the_check_of_ids_finds_names_that_have_different_versions(machine) -> N
     assert "different versions" in ids_lead_to_their_files(machine.namespace)
 
 
-# --- older versions
+# --- earlier stages of the format
 def test_until_the_upgrade_links_are_refused_and_new_settings_are_skipped_as_0_5_does() -> None:
     machine = RangeMachine()
     machine.do(op.AllowIds(), 0)
@@ -255,26 +255,6 @@ def test_until_the_upgrade_links_are_refused_and_new_settings_are_skipped_as_0_5
 
     assert (stat_of(machine, "/a").ctime_ns < 1 << 60, stat_of(machine, "/a").xattrs) == (True, ())
     assert machine.namespace.tables.leaves[stat.inode].endswith(b"\x00\x00\xc0\xc0\xa0\x00"), "`device` ends the facts"
-
-
-def test_an_older_mount_is_refused_a_file_whose_names_it_would_not_count(machine) -> None:
-    linked = machine.put("/d/a")
-    folder = stat_of(machine, "/d").id
-    questions = [
-        (op.GetEntry, (linked.id,)),
-        (op.GetEntry, (folder, "a")),
-        (op.GetWay, (ROOT, "d/a")),
-        (op.GetEntries, (folder,)),
-    ]
-    machine.do(op.MakeHardLink("/d/a", "/d/b"))
-
-    for kind, fields in questions:
-        machine.ask(kind(0, *fields, knows_links=True))
-        with pytest.raises(NotUpgraded, match="upgrade this mount"):
-            machine.ask(kind(0, *fields))
-    machine.do(op.Remove("/d/b"))
-    for kind, fields in questions:
-        machine.ask(kind(0, *fields))
 
 
 # --- clients
@@ -381,8 +361,8 @@ async def test_a_file_system_that_is_not_upgraded_gets_copies_and_says_so(m) -> 
 
     report = await tar.restore(older, io.BytesIO(await saved(m.files, "/")), "/")
 
-    assert [each.partition(" zactor 0.6")[0] for each in report.problems] == [
-        "a: lacks its extended attributes: hard links and extended attributes need",
-        "b: is a copy of a, since hard links and extended attributes need",
+    assert [each.partition(" have not enabled hard links")[0] for each in report.problems] == [
+        "a: lacks its extended attributes: the metadata servers",
+        "b: is a copy of a, since the metadata servers",
     ]
     assert await older.read("/b") == b"one"

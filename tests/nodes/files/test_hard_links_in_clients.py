@@ -108,7 +108,7 @@ async def test_a_check_counts_a_file_once_whose_names_are_in_different_reports(m
     assert [(each.files, each.chunks) async for each in fsck.check(m.files, "/")] == [(1, 1), (1, 1), (0, 0), (0, 0)]
 
 
-# --- older versions
+# --- earlier stages of the format
 @with_mounts
 async def test_trees_without_links_and_extended_attributes_need_no_upgrade(m) -> None:
     older = FilesClient(Cluster(), Ref("metadata"))
@@ -130,7 +130,7 @@ async def test_a_client_remembers_a_missing_upgrade_for_a_while_and_a_present_on
     for wait_ns in (0, UPGRADE_ASK_AGAIN_NS - 1, 1):
         cluster.time_ns += wait_ns
         cluster.asked.clear()
-        with pytest.raises(NotUpgraded, match=r"0\.6"):
+        with pytest.raises(NotUpgraded, match="not enabled hard links"):
             await older.hard_link("/a", "/b")
         questions.append(len(cluster.asked))
     await m.files.create("/a")

@@ -249,7 +249,7 @@ def test_a_page_has_more_only_if_it_leaves_a_name_out(machine, monkeypatch, limi
         assert (len(page.items), page.more) == (count, more)
 
 
-# --- older versions
+# --- earlier stages of the format
 def test_a_shared_part_is_composed_before_there_are_ids() -> None:
     machine = RangeMachine()
     machine.put("/a")

@@ -16,19 +16,19 @@ pytestmark = pytest.mark.costly
 
 
 @pytest.mark.parametrize(
-    ("unknown", "version", "allowed"),
+    ("unknown", "allowed"),
     [
-        (["ASK_SHARING", "ASK_IDS"], "0.4", (Sharing.UNKNOWN, False, 0)),
-        (["ASK_IDS"], "0.5", (Sharing.ALLOWED, False, 0)),
-        (["ASK_FORMAT"], "0.6", (Sharing.USED, True, 1)),
+        (["ASK_SHARING", "ASK_IDS"], (Sharing.UNKNOWN, False, 0)),
+        (["ASK_IDS"], (Sharing.ALLOWED, False, 0)),
+        (["ASK_FORMAT"], (Sharing.USED, True, 1)),
     ],
 )
 def test_a_leader_allows_once_what_all_replicas_know_and_the_rest_when_one_comes_back(
-    monkeypatch, unknown, version, allowed
+    monkeypatch, unknown, allowed
 ) -> None:
     with monkeypatch.context() as older:
         for name in unknown:
-            older.setattr(upgrading, name, encode(("unknown",)))  # refused, as by an older version
+            older.setattr(upgrading, name, encode(("unknown",)))  # refused
         group = Group(2, survey_every=SECOND // 4).elect()
         leader = group.leader
         (follower,) = group.followers
@@ -38,7 +38,7 @@ def test_a_leader_allows_once_what_all_replicas_know_and_the_rest_when_one_comes
         marks = len(group.events("snapshot_taken")) // 2
 
         assert ((superblock.sharing, superblock.era != 0, marks), leader.applied) == (allowed, applied)
-        obstacle = f"{follower} runs a version before {version}, so upgrade it"
+        obstacle = f"{follower} does not know this format, so upgrade it"
         assert answers == [encode(obstacle)] * 2
         assert group.ask(Query(body=ASK_IDS)) == encode("" if superblock.era else obstacle)
         with pytest.raises(NotLeader):

@@ -1,4 +1,4 @@
-"""Ranges in the namespace: a splice costs what it changes, frees what nothing has, and is refused to older versions."""
+"""Ranges in the namespace: a splice costs what it changes, frees what nothing has, and needs its format."""
 
 from __future__ import annotations
 
@@ -588,8 +588,8 @@ def test_random_splices_and_joins_do_what_they_do_to_bytes_and_leave_no_garbage(
     assert (sorted(story.chunks), machine.namespace.lifetimes.references) == (machine.freed_chunks(), {})
 
 
-# --- older versions
-def test_an_older_client_is_refused_a_file_with_ranges_and_reads_it_after_a_join(machine) -> None:
+# --- earlier stages of the format
+def test_a_request_that_reads_no_ranges_is_refused_a_file_with_ranges_and_reads_it_after_a_join(machine) -> None:
     machine.put("/a", 100)
     machine.append("/a")
     assert len(machine.do(op.Pin("/a"), READER).chunks) == 2
@@ -597,7 +597,7 @@ def test_an_older_client_is_refused_a_file_with_ranges_and_reads_it_after_a_join
     stat = machine.splice("/a", kept=99)
 
     for question in (op.GetContent("/a"), op.GetPinned(stat.inode), op.GetFile(0, stat.id)):
-        with pytest.raises(NotUpgraded, match=r"was written in place .*; upgrade this client"):
+        with pytest.raises(NotUpgraded, match="was written in place"):
             machine.ask(question)
     for change in (op.Pin("/a"), op.PinFile(op.Guard(), stat.id)):
         with pytest.raises(NotUpgraded, match=r"^a was written"):

@@ -457,7 +457,7 @@ def test_the_invariants_find_their_mutants(machine, mutant, invariant, text) -> 
     assert text in invariant(machine.namespace)
 
 
-# --- older versions
+# --- earlier stages of the format
 def test_all_changes_of_a_body_are_refused_as_an_older_replica_does_until_sharing_is_allowed() -> None:
     machine = Machine()
     machine.do(op.Create("/a"))

@@ -28,7 +28,6 @@ from nodes.files.messages import (
 from nodes.files.metaserver import folder_snapshots
 from nodes.files.metaserver.upgrading import ASK_SHARING
 from tests.nodes.files.mount.mounts import Mounts, SharingCluster, with_mounts
-from zactor.errors import Refused
 from zactor.message import Ref, encode
 from zactor.replication.client import GIVE_UP_S
 from zactor.replication.messages import Query, Submit, Unavailable
@@ -270,27 +269,20 @@ async def test_only_a_check_of_the_root_includes_snapshots_and_it_passes_those_t
 class UpgradingCluster(SharingCluster):
     """Its leader names an `obstacle` until `ready_ns`. Without one, the leader is older, and refuses new queries."""
 
-    obstacle = "metadata/1 runs a version before 0.4"
+    obstacle = "metadata/1 must run once to show its version"
     ready_ns = 1 << 62
 
     def _host(self, message: Any) -> Any:
-        is_new = any(
-            is_query(message, body) for body in (ASK_SHARING, *map(encode, (op.GetUsage(), op.GetSnapshots())))
-        )
-        if self.time_ns >= self.ready_ns or not is_new:
+        if self.time_ns >= self.ready_ns or not is_query(message, ASK_SHARING):
             return super()._host(message)
-        if not self.obstacle:
-            raise Refused("this is no question of a namespace")
         return encode(self.obstacle)
 
     def questions(self) -> int:
         return sum(is_query(message, ASK_SHARING) for _, message in self.asked)
 
 
-@pytest.mark.parametrize("obstacle", ["", UpgradingCluster.obstacle])
-def test_a_client_sends_no_new_change_to_older_servers_and_asks_again_after_a_while(obstacle):
+def test_a_client_sends_no_change_that_is_not_enabled_and_asks_again_after_a_while():
     cluster = UpgradingCluster()
-    cluster.obstacle = obstacle
     files = FilesClient(cluster, Ref("metadata"))
 
     async def story():
@@ -302,7 +294,7 @@ def test_a_client_sends_no_new_change_to_older_servers_and_asks_again_after_a_wh
             lambda: files.remove_snapshot("s"),
         ]
         for call in calls:
-            with pytest.raises(NotUpgraded, match=obstacle or "metadata servers runs an older version"):
+            with pytest.raises(NotUpgraded, match=cluster.obstacle):
                 await call()
         questions = cluster.questions()
         cluster.ready_ns = 0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count
@@ -15,7 +14,6 @@ from nodes.kv import Condition, KvClient, Lock, Put, connect
 from nodes.kv.operations import Compacted
 from tests.live.conftest import runtime
 from tests.live.running import eventually_in_loop, tried, zactor
-from tests.support.older import python_with
 from zactor import Failure
 
 __all__ = ["runtime"]
@@ -136,35 +134,3 @@ def test_eight_clients_live_through_ten_stores(folder: Path) -> None:
     assert evidence.refused > ROUNDS
     assert evidence.compacted >= CLIENTS * (ROUNDS - 1)
     print(len(evidence.puts), "puts,", evidence.refused, "former conditions,", evidence.compacted, "former watches")
-
-
-def test_a_store_of_0_4_0_goes_on_in_both_versions_and_a_new_store_is_refused_there(
-    folder: Path, tmp_path_factory: pytest.TempPathFactory
-) -> None:
-    def older(*words: str) -> subprocess.CompletedProcess[str]:
-        command = [python_with("0.4.0", tmp_path_factory), "-P", "-m", "zactor.cli.main", *words]
-        return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=120)
-
-    def newer(*words: str) -> str:
-        return zactor(*words, folder=folder, timeout_s=120).stdout
-
-    up = ("up", "-d", "topology.yaml", "--timeout", "60s")
-    assert older(*up).returncode == 0
-    assert older("kv", "lease", "grant", "1h").stdout == "lease 2\n"
-    newer("down")
-
-    newer(*up)
-    assert int(newer("kv", "lease", "grant", "1h").removeprefix("lease ")) < 1000
-    newer("restart", "kv/0")
-    assert newer("logs", "--event", "process_stopped", "--level", "warning") == ""
-    newer("down")
-    assert older(*up).returncode == 0
-    assert len(older("kv", "lease", "ls").stdout.split()) == 2
-
-    newer("down", "--delete-state", "--yes")
-    newer(*up)
-    assert older("kv", "put", "a", "1").stdout == "revision 2\n"
-    newer("down")
-    refused = older(*up)
-    assert refused.returncode
-    assert "has format" in refused.stderr

@@ -1,4 +1,4 @@
-"""The tests of `compatibility/tensors_of_0_5.py`, with a stand-in for torch."""
+"""The tests of `class_tensor_cases.py`, with a stand-in for torch."""
 
 import sys
 
@@ -9,7 +9,7 @@ from zactor.stateful.durable.tensor_parts import parts_of
 
 with pytest.MonkeyPatch.context() as patch:
     patch.setitem(sys.modules, "torch", numpy_torch)
-    from tests.compatibility.tensors_of_0_5 import *  # noqa: F403
+    from tests.stateful.durable.class_tensor_cases import *  # noqa: F403
 
 del test_an_optimizer_of_the_class_trains_the_parameter_of_each_object  # noqa: F821 - it needs real gradients
 

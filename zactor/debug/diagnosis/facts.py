@@ -35,7 +35,7 @@ FIELDS = {
     "gil_held": {"loop_waits"},
     "mailbox_full": {"largest_sender", "message", "count", "waiting"},
 }
-"""An event without these fields is a user's, which an older version did not mark."""
+"""An event without these fields is a user's, also if it is not marked as such."""
 
 SHIPPED_EVENTS = ("became_leader", "machine_clock_jumped", "clock_stepped")
 """Shipped kinds log these as users do. So their readers rely on no field."""
@@ -51,7 +51,7 @@ class NodeNow(msgspec.Struct):
     because: str = ""
     warnings: list[str] = []
     left_threads_warning: str = ""  # the one of `warnings` that is about threads that outlive their requests
-    waits_for: str = ""  # the target of the handler that keeps the mailbox shut; an older process tells no more
+    waits_for: str = ""  # the target of the handler that keeps the mailbox shut
     is_heard: bool = False  # its process has not answered, but still sends to its peers
 
 

@@ -190,7 +190,7 @@ def leader_lines(facts: TopologyFacts, node: str) -> list[str]:
 
 
 def _error_class(failure: Event) -> str:
-    """Return the `class_path` of a failure's exception. An older log has only the name, at the head of the text."""
+    """Return the `class_path` of a failure's exception. A log may have only the name, at the head of the text."""
     return str(failure.get(ERROR_CLASS) or f"{AskTimeout.__module__}.{raised_class(str(failure.get('error')))}")
 
 
@@ -240,7 +240,7 @@ def _silence(facts: TopologyFacts, node: str) -> TroubleFinding:
     finding = TroubleFinding("silent", nodes, f"{subject} is blocked", ["its stack is unknown"])
     others = [users_calls(each.calls) for each in threads if not each.is_main]
     main = [call for each in threads if each.is_main for call in users_calls(each.calls)]
-    # The launcher of an older version does not say whether the loop waits.
+    # Without the event `gil_held`, nothing says whether the loop waits.
     if threads and facts.gil_held.get(process, {}).get("loop_waits", not blocked and (any(others) or not main)):
         finding.evidence = ["C code holds the GIL, in one of these threads:"]
         stacks = others if process in facts.gil_held and any(others) else [*others, main]

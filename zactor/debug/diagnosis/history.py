@@ -41,7 +41,7 @@ def history_of(events: Iterable[Event], node: str, process: str) -> NodeHistory:
         if (name in FAILURE_EVENTS and is_of_node) or (name == "process_crashed" and is_of_process):
             failure = event
         elif name == PRINTED and is_of_process and is_own:
-            if isinstance(event.get("text"), str):  # an older version did not mark a user's event of this name
+            if isinstance(event.get("text"), str):  # else it is a user's event of this name, without its mark
                 printed.append(event)
         elif name in DECISIVE and (is_own or event.get("node") == process):
             decisions.append(event)

@@ -33,7 +33,7 @@ class _Run(msgspec.Struct, tag="run"):
 class _End(msgspec.Struct, tag="end"):
     """The last line. A file without it was cut short.
 
-    `ended` has, by node, the end and the timer of each run without a line. Version 0.3.0 does not write it.
+    `ended` has, by node, the end and the timer of each run without a line. A file may lack the field.
     """
 
     workflows: list[str]
@@ -106,7 +106,7 @@ def _verdicts(topology: Topology, found: dict[str, list[StoredRun]], end: _End) 
         with within(environment_of(topology, instance)):
             verdict = verdict_of(instance, found[instance.node], ended)
         if end.ended is None:
-            text = f"an older zactor left out the ended runs of {instance.node}, so `retention` was not checked"
+            text = f"the file lacks the ended runs of {instance.node}, so `retention` was not checked"
             verdict = msgspec.structs.replace(verdict, warning=f"{verdict.warning}\n{text}".strip())
         verdicts.append(verdict)
     return verdicts

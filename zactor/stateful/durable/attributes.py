@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from operator import is_
 from typing import Any
 
-from zactor.actor import Actor, describe
+from zactor.actor import Actor
 from zactor.errors import TooLarge, UserError
 from zactor.kernel.cell import Cell
 from zactor.message import encode
@@ -382,34 +382,6 @@ class Attributes:
                     changed_rows(table)
             except (Unkeepable, TooLarge) as problem:
                 raise type(problem)(f"{type(self._actor).__name__}.{name}: {problem}") from None
-
-
-def warn_of_stored_defaults(cell: Cell, actor: Actor, warned: set[str]) -> None:
-    """Warn of an object's stored default that hides a setting of the topology. `warned`: the settings named already.
-
-    Until 0.3.0, the `__init__` of a dataclass replaced each setting by its default, and a durable actor stored that
-    default as a changed setting. It still wins over the topology, since a handler may have assigned the same value on
-    purpose.
-    """
-    call = cell.kind.__zactor_init__
-    if call is None:
-        return
-    settings = describe(cell.kind).settings
-    for name in call.passed.values():
-        if name in warned or name not in cell.given or name not in settings or name not in vars(actor):
-            continue
-        value = vars(actor)[name]
-        if same(value, settings[name].default) and not same(value, cell.given[name]):
-            warned.add(name)
-            because = "the stored state holds the default of this setting, which overrides the value in the topology"
-            fix = (
-                "to use the topology's value if no handler has changed this setting, increase the class's "
-                f"`version`, and assign self.{name} in `upgrade`"
-            )
-            # The event is no output of the actor, so earlier recordings replay as they were.
-            cell.kernel.world.log(
-                "warning", cell.name, "setting_hidden_by_state", {"setting": name, "because": because, "fix": fix}
-            )
 
 
 # --- attributes that are costly to encode: one warning names `Table` as the fix

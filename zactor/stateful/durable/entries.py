@@ -42,10 +42,10 @@ ROW = "r"  # with table and row: row key and value
 RNG = "z"  # a seed, and the number of messages that have drawn from it
 TIMER = "t"  # with its number: when it is due, its span, its message
 LAYOUT = "l"  # with the kind of a message; or with the id of its shapes, see `kept_conversion.py`
-SHAPES = LAYOUT + "$shapes"  # of the classes in attributes and rows; zactor 0.1.0 takes it for a layout
-DELETED = LAYOUT + "$deleted"  # the defaults that a handler has deleted; older versions keep it as a layout
+SHAPES = LAYOUT + "$shapes"  # of the classes in attributes and rows
+DELETED = LAYOUT + "$deleted"  # the defaults that a handler has deleted
 RUN_SHAPES = LAYOUT + "$run"  # of the classes in the values of a run, see `zactor.stateful.workflows.run_values`
-FEED = "F"  # alone, or with a further letter: see `feeds/feed.py`; older versions keep a capital letter unread
+FEED = "F"  # alone, or with a further letter: see `feeds/feed.py`
 RUN_TRACE = "K"  # the trace context of a run that has not ended: see `workflows/run_trace.py`
 FEED_SHAPES = LAYOUT + "$feed"  # of the classes in the items of the feed
 OWN = CLASS + ATTRIBUTES + ROW + RNG + TIMER + LAYOUT + FEED
@@ -180,7 +180,7 @@ class Entries:
             return "" if layout is None else self._kind("", layout, None), body
         check_readable(kind.answer, body, f"the answer to {kind.__name__}")
         kept_type = type_of_kept("answer", kind, body)
-        if layout is None and kept_type is not None:  # older versions expect a layout for each mark
+        if layout is None and kept_type is not None:  # each mark has a layout
             layout = Layout(MARK, layout_of(kind.answer).text)
         return self._kind("", layout, kept_type), body
 
@@ -195,7 +195,7 @@ class Entries:
         return kept
 
     def shapes(self) -> Shapes | None:
-        """Return the shapes of the classes in the entries; None for a state of zactor 0.1.0."""
+        """Return the shapes of the classes in the entries; None for a state that was stored without shapes."""
         return decode_shapes(self.values[SHAPES]) if SHAPES in self.values else None
 
     def add_shapes(self, classes: Iterable[type]) -> None:
@@ -245,7 +245,7 @@ class Entries:
         if not has_changed(shapes):
             if written.layout is not None and written.layout.has_table:
                 return written
-            # An older release has stored no type table, and the receiver may have other classes than this process.
+            # The stored layout has no type table, and the receiver may have other classes than this process.
             return Opaque(name=written.name, body=written.body, layout=present_layout(shapes) or written.layout)
         try:
             new = converted(written.name, body, shapes, layout=self.layout_of_kept(kept))

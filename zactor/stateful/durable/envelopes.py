@@ -54,7 +54,7 @@ def _ask_answered(fields: list[Any]) -> list[ShownField]:
 
 
 def _by_name(kind: type[Any], fields: list[Any]) -> dict[str, Any]:
-    return dict(zip(kind.__struct_fields__, fields, strict=False))  # an older version has fewer fields
+    return dict(zip(kind.__struct_fields__, fields, strict=False))  # a stored value may lack the last fields
 
 
 def _enclosed(fields: list[Any]) -> EnclosedMessage:

@@ -17,7 +17,7 @@ from zactor.message import UNDECODABLE, encode
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, FEED, LAYOUT, NUMBER, OWN, RNG, ROW, TIMER, Entries
 from zactor.stateful.durable.messages import PutCopy
 from zactor.stateful.durable.opening import rows_by_table
-from zactor.stateful.durable.timers import Timer, timers_in
+from zactor.stateful.durable.timers import Timer
 from zactor.system.checksum import crc32c
 from zactor.values.exact import ExactForm
 from zactor.values.stored import keys_for_people, loads
@@ -25,11 +25,7 @@ from zactor.version import VERSION
 
 FIRST_LINE = b"the state of a durable actor of zactor\n"
 FORMAT = 4
-"""The newest format. Format 2 has longer timers, and more forms of objects. Format 3 has timers with a `Cron`.
-Format 4 has a feed.
-
-An export gets the lowest format that suffices, so older versions refuse only an export that they would misread.
-"""
+"""The format of a new export. Timers are longer from format 2 on, may have a `Cron` from 3 on, and 4 has a feed."""
 
 PIECE_SIZE = 512 << 10
 """Bytes of an export in one message, unless one entry has more."""
@@ -53,21 +49,11 @@ def _entry(name: str, content: msgspec.Raw) -> object:
     return value.entry() if isinstance(value, Timer) else value
 
 
-def _format_of(entries: Entries) -> int:
-    if FEED in entries.values:
-        return 4
-    timers = timers_in(entries).values()
-    if any(timer.line for timer in timers):
-        return 3
-    return 2 if timers or entries.shapes() else 1
-
-
 def write_copy(entries: Entries) -> bytes:
     """Return an export of attributes, tables, timers, feed and rng."""
     values = entries.values
-    number = _format_of(entries)
     exported = {name: values[name] for name in sorted(values) if name[0] in OWN or name == NUMBER + TIMER}
-    body = encode((number, VERSION, exported))
+    body = encode((FORMAT, VERSION, exported))
     return FIRST_LINE + crc32c(body).to_bytes(4, "little") + body
 
 

@@ -1,9 +1,8 @@
 """An ask with an idempotency key takes effect once, whoever repeats the ask and whenever. Pure.
 
 A session protects an ask only while its client lives, so a program that asks again after a crash names the ask.
-A new field on the wire would not do: a process of zactor 0.1.0 would ignore the field, and run the handler twice. So
-the ask is number 0 of a session whose name is made from the idempotency key. No other session has that number. An old
-process takes the ask for a forgotten one, and refuses it.
+On the wire, the ask is number 0 of a session whose name is made from the idempotency key. No other session has that
+number.
 
 This module has the names of these sessions. `idempotent_answers.py` keeps the answers.
 """

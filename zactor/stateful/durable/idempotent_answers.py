@@ -136,7 +136,7 @@ class IdempotentAnswers:
         if hides_name:
             self._drop(name)
             name = _hidden(name)
-            self._drop(name)  # an older version does not see a hashed name, and may have made the entry again
+            self._drop(name)  # a stored state may have the entry under both its plain and its hashed name
             self._has_hidden = True
         else:
             self._size -= _answer_size(entry.answer)

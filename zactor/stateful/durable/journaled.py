@@ -20,7 +20,7 @@ from zactor.kernel.asking.numbered import direct_numbering
 from zactor.kernel.cell import FAILURES, Cell, Mail, Wait, sender_name
 from zactor.kernel.formats.reports import DurableReport
 from zactor.message import Message, Opaque, Ref, encode
-from zactor.stateful.durable.attributes import Attributes, warn_of_stored_defaults
+from zactor.stateful.durable.attributes import Attributes
 from zactor.stateful.durable.context import DurableContext, NoRoom, Outcome, refusal_of_an_export
 from zactor.stateful.durable.durable_asks import DurableAsk
 from zactor.stateful.durable.entries import (
@@ -58,7 +58,7 @@ CHECKPOINT_ENTRIES_MAX = 10_000
 
 
 class _Checkpoint(msgspec.Struct, array_like=True):
-    """The state of an actor and its shell in a recording. One of an older zactor lacks the last fields."""
+    """The state of an actor and its shell in a recording. The fields with defaults may be missing."""
 
     values: dict[str, Any]
     changes: Changes
@@ -125,7 +125,6 @@ class JournaledActor(DurableContext):
             if because := objection_to_entries(self.name, entries.values, self._kernel.hlc & WALL_MASK):
                 raise UserError(because)
             self.must_write = self._take_over(self._attributes, entries) or self.must_write
-            warn_of_stored_defaults(self.cell, self._actor, set())
         else:
             rng = self.cell.rng()
             entries.put(EPOCH, f"${rng.getrandbits(63):x}")
@@ -134,7 +133,7 @@ class JournaledActor(DurableContext):
             self._create(self._attributes, entries)
         self.must_write |= self._attributes.commit()
         self.must_write |= self.timers.resume()
-        if not self.must_write and SHAPES in entries.changes:  # nobody waits, so a recording of 0.1.0 replays the same
+        if not self.must_write and SHAPES in entries.changes:  # nobody waits for this write
             self._mark_unseen_fields()
             self._store.note(self.cell, entries.record())
         self.state.resume_outboxes()  # only now: a full outbox must not fail an `on_start` whose messages do not count

@@ -76,7 +76,7 @@ def _check_present(files: list[str], known: JournalLength, last_size: int, folde
     last_number = _number_of(files[-1]) if files else 0
     if known.size and last_number < known.number:
         raise LostEnd(f"{folder}{JOURNAL}{known.number} is missing")
-    # A journal that has grown since may have the rest of the snapshot: earlier versions do not write `length`.
+    # A journal that has grown since may have the rest of the snapshot: a stored folder may have no `length`.
     older_number, _, _, _ = known.facts
     older = f"{JOURNAL}{older_number}"
     if older_number and older not in files and (last_number, last_size) == (known.number, known.size):

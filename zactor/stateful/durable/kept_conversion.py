@@ -33,7 +33,7 @@ from zactor.values.type_descriptions import describe_type, types_in
 from zactor.values.typed_dicts import DeclaredKeys, key_misfit, keys_in
 
 SHAPES_SIGN = "~"
-"""The sign before the checksum of the shapes, at the end of a kind. Older versions take both for a layout's mark."""
+"""The sign before the checksum of the shapes, at the end of a kind."""
 
 Form = Literal["message", "answer", "value", "failure"]
 """The sort of a kept value: a message, an answer, bytes of `zactor.values.stored`, or the failure of an ask."""
@@ -120,7 +120,9 @@ def kept_type(form: Form, message: Any, classes: frozenset[type], position: int 
     omitted = {owner: found for owner, found in sorted(defaults.items()) if found}
     keys = keys_in(message.answer) if form == "answer" else {}
     entry = ShapesEntry(form, module, name, shapes_of(classes), _layout_mark(form, message), position, omitted, keys)
-    content = encode(entry if omitted or keys else msgspec.structs.astuple(entry)[:-2])  # as in older releases
+    content = encode(
+        entry if omitted or keys else msgspec.structs.astuple(entry)[:-2]
+    )  # empty last fields are left out
     return KeptType(form, message, classes, f"{SHAPES_SIGN}{crc32c(content):08x}", content)
 
 

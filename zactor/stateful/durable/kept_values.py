@@ -81,7 +81,7 @@ class KeptCheck:
 
     def __init__(self, node: str) -> None:
         self._node = node
-        self.layouts: dict[str, bytes] = {}  # by kind; a process of 0.8.0 or earlier does not name them
+        self.layouts: dict[str, bytes] = {}  # by kind
         self._counts: Counter[tuple[str, str]] = Counter()
 
     def add(self, values: Iterable[KeptValue], shapes: Mapping[str, bytes]) -> None:

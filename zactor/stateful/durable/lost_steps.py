@@ -25,7 +25,7 @@ KILLS = 4
 """The count of a step that has to be parked."""
 
 EXCUSED = -10
-"""The count of an attempt that an orderly stop has left. Such a loss says nothing. Older versions count on."""
+"""The count of an attempt that an orderly stop has left. Such a loss says nothing."""
 
 QUIET_NS = 20_000_000_000
 """An actor runs so long before a suspect does, which keeps the crashes below the default limit of restarts."""

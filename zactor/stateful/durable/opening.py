@@ -105,7 +105,7 @@ class OpenedState:
                 if self._is_upgrade:  # it may cancel the timer
                     return None
                 raise ValueError(unreadable_timer_text(name_of(kept), problem)) from None
-        # An older version has set the timer. It has kept only the shapes of its enums.
+        # This timer was stored with only the shapes of its enums.
         handler = handlers.get(written.name)
         if handler is None or not enums_in(handler.message):
             return None
@@ -135,7 +135,7 @@ class OpenedState:
             try:
                 return value, self._writer.dumps(value)
             except Unkeepable as problem:
-                if SHAPES in self._entries.values:  # else zactor 0.1.0 wrote it, and it is readable as it is
+                if SHAPES in self._entries.values:  # a state without shapes is readable as it is
                     raise ValueError(str(problem)) from None
         return value, content
 

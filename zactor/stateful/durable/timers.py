@@ -55,7 +55,7 @@ _NO_TOKEN = 0  # the token of a queued step, which has no timer of the kernel
 class Timer(NamedTuple):
     """The entry of a timer. `due_ns` is by the wall clock, `steady_due_ns` by the steady clock of the boot `boot`.
 
-    Entries of version 0.1 end after `kept`. Only the entry of a `Cron` has a `line` and a `zone`.
+    A stored entry may end after `kept`. Only the entry of a `Cron` has a `line` and a `zone`.
     """
 
     due_ns: int
@@ -73,7 +73,7 @@ class Timer(NamedTuple):
 
     @property
     def trace(self) -> bytes | None:
-        """The trace context of a single timer. It stands in `zone`, since older versions refuse a further field."""
+        """The trace context of a single timer. It is stored in `zone`, which such a timer does not need."""
         return bytes.fromhex(self.zone) if self.zone and not self.line else None
 
     @property

@@ -109,7 +109,7 @@ class LoweredRetention:
         self._woken_count = 0
 
     def begin(self) -> None:
-        """Store the retention, or begin a walk. An older version stores none, and neither does a new shard."""
+        """Store the retention, or begin a walk. A shard may have none stored, as a new one."""
         shard = self._shard
         stored_ns = shard.entries.values.get(rows.RETENTION)
         if stored_ns == self._retention_ns:
@@ -143,7 +143,7 @@ class LoweredRetention:
 
 
 class OldRuns:
-    """Adds the shapes of values to the runs of zactor 0.2.0: one walk opens them, and a second sees none left.
+    """Adds shapes to the runs that were stored without them: one walk opens them, and a second sees none left.
 
     The shapes come from the code that first opens a run. To wait for the run's next message could take months, and the
     classes may have changed by then. So the shard opens each such run soon after a term has begun.

@@ -85,7 +85,7 @@ class ShardOutboxes:
         self._drop_left_traces()
 
     def _drop_left_traces(self) -> None:
-        """Remove the trace contexts of messages that a leader of an older version has delivered."""
+        """Remove stored trace contexts whose messages were delivered."""
         shard = self._shard
         for name in [name for name in shard.entries.values if name[0] == rows.OUTGOING_TRACE]:
             target, _, number = name[3:].rpartition(" ")
@@ -133,7 +133,7 @@ class ChannelRows:
         # With several messages in flight, `leave_reused` would repeat those that the receiver has taken meanwhile.
         self.needs_proof: bool = self.counter not in shard.outboxes.proven
         self._prefix = rows.channel_prefix(slot, target)
-        # The trace context of a message is an entry beside its row, since older versions refuse a longer row.
+        # The trace context of a message is an entry beside its row.
         self._traces = f"{rows.OUTGOING_TRACE}{slot:02}{target} "
         self._is_reading = False
 

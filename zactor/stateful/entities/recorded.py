@@ -92,7 +92,7 @@ class EntityTap(ABC):
     """Collects the outputs of the running handler or start.
 
     The recorder and the replay share this code, so equal behaviour gives equal outputs. A change of what is added, or
-    of a limit such as `BODY_BYTES`, makes older recordings differ.
+    of a limit such as `BODY_BYTES`, makes existing recordings differ.
     """
 
     def __init__(self) -> None:

@@ -133,7 +133,7 @@ PURGED_RUN = _declare("P", Dealing.BY_SLOT)
 PUBLISHED_GAPS = _declare("H", Dealing.DROPPED)  # counts only until the topology stops
 """With a publisher: the ids that leaders have passed over. See `published_progress.py`."""
 ALL_MARKED = _declare("U", Dealing.DROPPED)  # a shard without it searches again, and then sweeps
-"""Says that no older version has erased entities, or that their answers were found since."""
+"""Says that no entity was erased without marks, or that their answers were found since."""
 UNSWEPT = _declare("Y", Dealing.DROPPED)  # a shard without `ALL_MARKED` sweeps anyway
 """The time of the oldest erasure that waits for a sweep. See `erasures.py`."""
 CLOCK = _declare("T", Dealing.DROPPED)  # as on another computer, the timers then follow the wall clock
@@ -190,7 +190,7 @@ class TableRow(NamedTuple):
 
 
 class OutgoingRow(msgspec.Struct, array_like=True, gc=False):
-    """A message in an outbox. `root` is the id that began its trace. Older versions refuse a row with more fields."""
+    """A message in an outbox. `root` is the id that began its trace. A row has exactly these fields."""
 
     kept: Kept
     sender_key: str

@@ -180,7 +180,6 @@ class EntityRuntime:
         self.has_runs = hasattr(cell.kind, "_declare_handlers")  # its class is a workflow
         self.entity_size_max: int | None = getattr(cell.kind, "_entity_size_max", None)  # a run has its own limits
         self.large_attributes = LargeAttributes(cell)
-        self.hidden_settings: set[str] = set()  # those that `warn_of_stored_defaults` has named
         self.troubles: dict[int, str] = {}
         self.refusals: dict[int, str] = {}  # why a shard cannot run here
         self.shards: dict[int, Shard] = {}

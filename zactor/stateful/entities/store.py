@@ -54,7 +54,7 @@ class Residue(IntEnum):
 
 
 MERGE_REQUESTS = {Residue.ERASED: b"\1erased", Residue.OVERDUE: b"\1overdue", Residue.PURGED: b"\1purged"}
-"""Rows that never exist. A record that removes one asks each copy for a merge. Earlier versions ignore the change."""
+"""Rows that never exist. A record that removes one asks each copy for a merge."""
 
 
 class NotCached(Exception):

@@ -372,7 +372,7 @@ class CopiedSubscriber:
         for publisher, count in lacking.items():
             because = (
                 f"at least {count:,} came while {self._runtime.name} was down, and no copy that has them could lead;"
-                " they come late, or never if that copy runs zactor 0.3.0 or older"
+                " they come late"
             )
             self._kernel.log("warning", self._cell, "published_awaited", {"publisher": publisher, "because": because})
         self._begin(shard)

@@ -327,8 +327,7 @@ def fit_items(entries: Entries, *, may_drop: bool) -> int:
 
     The rule is that of attributes (`zactor.values.changes`).
     An `upgrade` cannot replace an item, since readers have it already. So a new `version` drops the items up to the
-    last one that does not fit. The shapes are an entry of their own: an older zactor writes `SHAPES` without the feed's
-    classes.
+    last one that does not fit. The shapes are an entry of their own, beside `SHAPES`.
     """
     feed = Feed(entries)
     migration = Migration(decode_shapes(entries.values[FEED_SHAPES]), "", is_upgrade=False)

@@ -5,7 +5,7 @@ the keys of a dict in a tuple, the next folds a slice into one constant, or writ
 So the same source has another fingerprint under the next Python.
 
 All compilers agree on the place of a constant in the source. `portable_form` orders by that place, and the history
-keeps its digests beside the fingerprint. Older histories have none; `former_constants` guesses what they have.
+keeps its digests beside the fingerprint. For a history without them, `former_constants` guesses what it has.
 """
 
 from __future__ import annotations

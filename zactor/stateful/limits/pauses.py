@@ -3,8 +3,7 @@
 To grant nothing is not enough, since permits are granted before their start. So the ledger *recalls* each permit that a
 pause covers, in every answer, until the holder has given the permit back or has reported that its attempt runs.
 
-The rows have a table of their own, which exists from the first pause on. An earlier version could not read them among
-the other rows.
+The rows have a table of their own, which exists from the first pause on.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A run takes arrivals, signals and due times, always the earliest first. So a run that was busy, parked or
 down for a while decides like a run without such a pause. The time of a stored arrival or signal is the number in the
-row key. Older versions wrote small numbers there, which count as early.
+row key. A stored row may have a small number there, which counts as early.
 """
 
 from __future__ import annotations

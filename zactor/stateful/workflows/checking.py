@@ -92,7 +92,7 @@ class RunCheck:
                 self._is_current[run.shapes] = are_current(decode_shapes(run.shapes))
             if self._is_current[run.shapes]:
                 return tables
-        elif not run.signals or run.header.status in ENDED:  # the replay reads the values as the older version did
+        elif not run.signals or run.header.status in ENDED:  # the replay reads the values without their shapes
             return tables
         if run.header.status in ENDED:  # only its outcome can hold up a deploy
             tables = tables._replace(history=tables.history[-1:])

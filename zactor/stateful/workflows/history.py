@@ -66,7 +66,7 @@ ENDED = (DONE, REFUSED, WITHDRAWN)
 NO_TIME = -1
 
 ALL_STEPS = 1
-"""The `number` of a cancellation that also reaches the steps which nobody awaits. That of older versions is 0."""
+"""The `number` of a cancellation that also reaches the steps which nobody awaits. One with 0 does not."""
 
 SAME_FUNCTION = "="
 """Stands for the `function` of the step before in the same row, so that a row has room for thousands of steps."""

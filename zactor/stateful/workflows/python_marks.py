@@ -1,11 +1,11 @@
 """Notes in a history which Python wrote it, and compares calls across versions of Python. Pure.
 
 The same files give other calls under another Python: a function of the standard library has moved to a private module,
-or a lambda has other bytecode. Paths and fingerprints are stored as this Python has them, since an older zactor beside
-this one compares them. Only the comparison knows of other versions.
+or a lambda has other bytecode. Paths and fingerprints are stored as this Python has them. Only the comparison
+knows of other versions.
 
 A row gets a mark if it is the first of its Python, or has a step with a lambda. The mark is a command of the sort
-`PATCH`, which an older zactor passes over. Its `arguments` have the `PortableForm` of each such step, by number.
+`PATCH`. Its `arguments` have the `PortableForm` of each such step, by number.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class PythonMarks:
             self._new_forms = None
 
     def may_be_of_another(self, number: int) -> bool:
-        """Return whether the history lacks the form of a step with a lambda, as that of an older zactor does."""
+        """Return whether the history lacks the form of a step with a lambda."""
         return number not in (self._stored_forms or ())
 
     def correct(
@@ -87,7 +87,7 @@ class PythonMarks:
         # From Python 3.12 on, a comprehension is a part of the lambda's code, which changes the order of variables.
         has_other_order = (self._version == "3.11") != (THIS_VERSION == "3.11") and any(map(has_loop, real.lambdas))
         same: list[int] = []
-        if old is None:  # an older zactor has stored no form, so the constants of other Pythons are tried
+        if old is None:  # the history has no form, so the constants of other Pythons are tried
             candidates = ((position, each) for position, code in constants.items() for each in former_constants(code))
             same = [position for position, each in candidates if differing.get(position) and had(each, position)]
         elif old.constants != new.constants or (has_other_order and old.variables != new.variables):

@@ -1,7 +1,7 @@
 """Removes the lines of the source from the changed state of a run, before a recording takes its digest. Pure.
 
 A history and the header of a parked run name lines. With those, `zactor replay` would take a new comment for a change.
-The marks of `python_marks.py` are removed, too: a recording of another Python or an older zactor has other ones.
+The marks of `python_marks.py` are removed, too: a recording of another Python has other ones.
 
 Nothing here is stored but the digest. A replay computes it again, and compares. So any change of the result, even of
 its order, makes all recorded runs differ, unless `RUN_STATE` in `entities/recorded.py` gets a new number with it.
@@ -37,7 +37,7 @@ def state_without_places(changed: list[ChangedEntry], attributes: bytes) -> list
 
 def _attributes_without_places(attributes: bytes) -> dict[str, object]:
     values: dict[str, Any] = loads(attributes, lambda number: number)  # a table stays its number
-    values.pop(CAUSE, None)  # a recording of 0.6.0 lacks it
+    values.pop(CAUSE, None)
     header = read_header(values[HEADER])
     header.place = ""
     header.error = without_line_numbers(header.error)

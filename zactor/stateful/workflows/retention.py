@@ -19,7 +19,7 @@ RETAINED = (UNSTARTED, *ENDED)
 def expiry_ns(header: RunHeader, retention_ns: int) -> int:
     """Return when a run in a state of `RETAINED` is erased."""
     since_ns = header.ended_ns if header.status in ENDED else header.signals & WALL_MASK
-    return since_ns + retention_ns if since_ns else header.alarm_ns  # signals of version 0.2.0 have no time
+    return since_ns + retention_ns if since_ns else header.alarm_ns  # a stored signal may have no time
 
 
 def has_late_alarm(attributes: bytes, retention_ns: int) -> bool:

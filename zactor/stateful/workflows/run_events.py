@@ -36,7 +36,7 @@ def log_commit(context: Entity, execution: Execution, turn: RunTurn) -> None:
 def log_refusal(context: Entity, error: BaseException) -> None:
     """Log why the run was refused, when that is durable: often nobody waits for the result.
 
-    The event does not pass the tap, since the replay of an older recording would then differ.
+    The event does not pass the tap, since it is no output of the run.
     """
     kernel = context.cell.kernel
     reason = readable(Secret.masked(f"{type(error).__name__}: {error}"))[:ERROR_LENGTH_MAX]

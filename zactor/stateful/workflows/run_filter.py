@@ -53,7 +53,7 @@ class RunSelection(NamedTuple):
 
     def may_fit(self, key: str, status: RunStatus) -> bool:
         """Return whether a run that does not fit might do so, if the end of its error were known."""
-        # An older zactor has cut errors at these lengths, and has left no mark.
+        # A stored error may be cut at these lengths, without a mark.
         has_old_length = len(status.last_error) == ATTEMPT_LENGTH_MAX or len(status.error) == ERROR_LENGTH_MAX
         is_cut = has_old_length or status.error.endswith(CUT) or status.last_error.endswith(CUT)
         return is_cut and self._fits_but_for_error(key, status)

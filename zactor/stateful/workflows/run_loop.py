@@ -236,7 +236,7 @@ class RunLoop(DrivenLoop):
             raise self._refuse(f"asyncio.wait takes only the tasks and futures of the run, which have an order: {hint}")
 
     def check_shared(self, primitive: object) -> None:
-        """Park a run with tasks that gives a step a queue or an event. Only warn without tasks, for older programs."""
+        """Park a run with tasks that gives a step a queue or an event. A run without tasks only gets a warning."""
         hint = "let the step return its result"
         because = f"a step gets the run's {type(primitive).__name__}, and a replay would miss what it does there"
         if self.uses_asyncio and self.execution.is_live:

@@ -54,7 +54,7 @@ PATHS_MAX = 5
 _AWAITS_TOOLS = "$awaits tools"
 """Begins the mark of a turn in which a cancelled agent waits for a tool that has begun.
 
-Each turn has its own mark. With one for the history, a stop that version 0.3.0 has stored would decide all later ones.
+Each turn has its own mark. With one for the history, a stored stop without a mark would decide all later ones.
 """
 
 

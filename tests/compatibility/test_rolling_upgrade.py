@@ -1,4 +1,4 @@
-"""Under writes, zactor is upgraded from 0.8.0 node by node, and taken back. Models keep their set fields throughout."""
+"""Under writes, zactor is upgraded from 0.9.0 node by node, and taken back. An earlier release is refused."""
 
 import json
 import urllib.request
@@ -9,19 +9,20 @@ from tests.compatibility.upgraded import Installation
 from tests.support.older import ROOT
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.platform]
+pytestmark = [pytest.mark.live, pytest.mark.costly, pytest.mark.platform]
 
 TOPOLOGY = """
 name: mixed
 nodes:
   back: {kind: ./app.py:Back}
-  relay: {kind: ./app.py:Relay, shards: 1, links: {back: back}}
+  relay: {kind: ./app.py:Relay, shards: 1, copies: 3, links: {back: back}}
   flow: {kind: ./app.py:Flow, shards: 1}
   front: {kind: ./app.py:Front, links: {relay: relay, back: back}}
+  kv: {kind: raft.peer, replicas: 3, links: {peers: kv}, settings: {machine: kv.store}}
   api:
     kind: gateway.http
-    links: {nodes: [front, flow, back]}
-    settings: {listen: "127.0.0.1:PORT", expose: [front.Put, flow.Put, back.Keep]}
+    links: {nodes: [front]}
+    settings: {listen: "127.0.0.1:PORT", expose: [front.Put]}
 """
 
 APP = """
@@ -53,9 +54,6 @@ class Put(Message[str]):
     way: str = ""
     loose: Any = None
 
-class Keep(Message[None]):
-    lines: list[Line]
-
 class Go(Message[None]):
     pass
 
@@ -72,7 +70,6 @@ class Back(Actor, durable=True):
         self.seen = Counter()
         self.rows = Table()
         self.first = None
-        self.lines = []
 
     @on
     def take(self, message: Put) -> str:
@@ -81,17 +78,9 @@ class Back(Actor, durable=True):
         self.seen.update(map(judged, (message, self.first, self.rows[0])))
         return ""
 
-    @on
-    def keep(self, message: Keep) -> None:
-        self.lines = message.lines
-
     @method
     def look(self) -> dict[str, int]:
         return dict(self.seen)
-
-    @method
-    def omitted(self) -> int:
-        return sum("comment" not in each.model_fields_set for each in self.lines)
 
 class Relay(Actor, durable=True, keyed=True):
     back: Ref[Back]
@@ -138,7 +127,7 @@ class Front(Actor):
 LINE = {"verdict": 2}
 PUT = {"line": LINE, "total": {"lines": [LINE]}}
 WAYS = {"message", "outbox", "timer", "attribute", "row"}
-NODES = ("relay", "front", "back", "api", "flow")
+NODES = ("relay/0", "kv/0", "front", "back", "relay/1", "kv/1", "api", "flow", "relay/2", "kv/2")
 LOOKS_MAX = 50
 
 
@@ -163,11 +152,12 @@ def more_writes(installation: Installation, port: int) -> dict[str, int]:
 @pytest.mark.timeout(600)
 def test_no_value_changes_on_the_way_up_and_back(tmp_path_factory: pytest.TempPathFactory) -> None:
     port = free_port()
-    with Installation("0.8.0", TOPOLOGY.replace("PORT", str(port)), tmp_path_factory) as installation:
+    with Installation("0.9.0", TOPOLOGY.replace("PORT", str(port)), tmp_path_factory) as installation:
         (installation.place.folder / "app.py").write_text(APP)
         installation.zactor("up -d mixed.yaml")
         more_writes(installation, port)
 
+        keys = []
         for run, code in enumerate((ROOT, installation.older)):
             installation.zactor(f"send flow:{run} Put line='{json.dumps(LINE)}' total='{json.dumps(PUT['total'])}'")
             installation.install(code)
@@ -176,24 +166,38 @@ def test_no_value_changes_on_the_way_up_and_back(tmp_path_factory: pytest.TempPa
             for node in NODES:
                 installation.zactor(f"restart {node}")
                 print(node, more_writes(installation, port))
+                keys.append(f"key{len(keys)}")
+                client = (ROOT, installation.older)[len(keys) % 2]
+                installation.zactor(f"kv put {keys[-1]} value --timeout 60s", client)
             installation.zactor(f"send flow:{run} Go")
             assert json.loads(installation.zactor(f"ask flow:{run} GetResult --json").out) == "run"
 
+        assert [installation.zactor(f"kv get {key}").out for key in keys] == ["value\n"] * len(keys)
+        assert (
+            installation.zactor("logs --level error").out == installation.zactor("logs --event frame_refused").out == ""
+        )
 
-@pytest.mark.timeout(600)
-def test_a_state_that_only_its_notes_make_too_large_for_0_8_is_refused_there_and_stays_whole(
-    tmp_path_factory: pytest.TempPathFactory,
-) -> None:
-    port = free_port()
-    with Installation("0.8.0", TOPOLOGY.replace("PORT", str(port)), tmp_path_factory) as installation:
-        (installation.place.folder / "app.py").write_text(APP)
+
+GREETER = "name: mixed\nnodes:\n  greeter: {kind: hello.greeter}\n  other: {kind: hello.greeter}\n"
+
+
+def names_both_ways(text: str) -> bool:
+    return "upgrade everything to 0.9.0 first" in text and "or stop everything first" in " ".join(text.split())
+
+
+def test_a_launcher_a_node_and_a_client_of_0_8_are_refused(tmp_path_factory: pytest.TempPathFactory) -> None:
+    with Installation("0.8.0", GREETER, tmp_path_factory) as installation:
+        zactor, older = installation.zactor, installation.older
+        zactor("up -d mixed.yaml")
         installation.install(ROOT)
-        installation.zactor("up -d mixed.yaml")
-        post(port, "back/Keep", {"lines": [LINE] * 700})
 
-        installation.install(installation.older)
-        assert "all attributes together may have 65,536" in installation.zactor("restart back", fails=True).err
+        assert names_both_ways(zactor("ask greeter Greet name=Ada", fails=True).err)
+        assert names_both_ways(zactor("restart greeter", fails=True).err)
+        assert zactor("ask greeter Greet name=Ada", older).out == "Hello, Ada!\n"
+        assert names_both_ways(zactor("restart greeter", older, fails=True).err)  # the new process refuses its launcher
 
-        installation.install(ROOT)
-        installation.zactor("restart back")
-        assert installation.zactor("ask back omitted").out == "700\n"
+        zactor("down")
+        zactor("up -d mixed.yaml")
+
+        assert zactor("ask greeter Greet name=Ada").out == "Hello, Ada!\n"
+        assert names_both_ways(zactor("ask greeter Greet name=Ada", older, fails=True).err)

@@ -40,7 +40,7 @@ DIGESTS = [
 
 
 @pytest.mark.parametrize(("operation", "digest"), DIGESTS, ids=[type(operation).__name__ for operation, _ in DIGESTS])
-def test_an_operation_has_the_digest_that_older_recordings_hold(operation: object, digest: int) -> None:
+def test_an_operation_has_the_digest_that_recordings_hold(operation: object, digest: int) -> None:
     assert operation_digest(7, operation) == digest
 
 

@@ -1,4 +1,4 @@
-"""A caretaker of 0.4.0 retries all runs now and then. That must not use up the attempts of a step that pauses."""
+"""A caretaker retries all runs now and then. That must not use up the attempts of a step that pauses."""
 
 from __future__ import annotations
 

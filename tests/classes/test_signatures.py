@@ -87,7 +87,7 @@ def test_the_new_of_a_mixin_gets_the_arguments() -> None:
     assert ACTORS.NewOfMixin(flavour=5).flavour == 5
 
 
-def test_a_new_of_the_user_may_pass_its_arguments_on_as_in_0_6() -> None:
+def test_a_new_of_the_user_may_pass_its_arguments_on() -> None:
     class Counted(Actor):
         def __new__(cls, *values, **named):
             return super().__new__(cls, *values, **named)

@@ -1,4 +1,4 @@
-"""A deploy of 0.4.0 removes a module that only an unused function imports."""
+"""A deploy removes a module that only an unused function imports."""
 
 from __future__ import annotations
 

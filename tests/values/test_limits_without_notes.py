@@ -1,17 +1,15 @@
-"""The largest value that 0.7.0 took passes each place with a limit, although this version adds notes to the value."""
+"""The notes that zactor adds to a value do not count at any place that limits its size."""
 
 import re
-import subprocess
 
 import pytest
 
-from tests.compatibility.limit_places import LINES, PLACES, Order, Status, order, through
-from tests.support.older import ROOT, python_with
+from tests.values.limit_places import LINES, PLACES, Order, Status, order, through
 from zactor.testing.stage import in_virtual_time
 
 pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
-# By place: the largest `pad` under 0.7.0, and words of the error for one byte more. A size is that without the notes.
+# By place: the largest `pad`, and words of the error for one byte more. A size is that without the notes.
 LARGEST = {
     "message": (8_376_253, "has 8388609 bytes; at most 8388608"),
     "reply": (8_376_255, "has 8388609 bytes; at most 8388608"),
@@ -41,7 +39,7 @@ LARGEST = {
     "result": (905_497, "has 921,601 bytes, and at most 921,600"),
     "parked": (822_701, "8 MiB of results wait"),
 }
-# A node sends the gateway a longer description of the message's class than 0.7.0 did. It names `NDArray`, whose text
+# A node sends the gateway a description of the message's class, too. It names `NDArray`, whose text
 # depends on the version of NumPy, and is longest in 2.4.
 ARRAYS_LOSS_MAX = 184
 ASK_GAIN = 142  # the description of an ask's message does not count any more
@@ -53,7 +51,7 @@ places = pytest.mark.parametrize("place", PLACES)
 
 
 @places
-def test_the_largest_value_of_0_7_passes(virtual, place, recwarn, monkeypatch):
+def test_the_largest_value_passes(virtual, place, recwarn, monkeypatch):
     monkeypatch.setattr("zactor.errors._warned", {})
     pad, _ = LARGEST[place]
     pad -= ARRAYS_LOSS_MAX if place == "arrays" else 0
@@ -78,17 +76,3 @@ def test_a_larger_value_is_refused_with_the_size_that_the_user_sent(virtual, pla
         pad -= size - (8 << 20)
 
     assert words in through(virtual, place, pad + 1)
-
-
-@pytest.mark.extra
-def test_these_are_the_largest_values_of_0_7(tmp_path_factory, tmp_path):
-    (tmp_path / "tests").symlink_to(ROOT / "tests")
-    pads = {place: pad for place, (pad, _) in LARGEST.items()}
-    script = f"""if True:
-        from tests.compatibility.limit_places import passes
-        print([place for place, pad in {pads}.items() if not passes(place, pad) or passes(place, pad + 1)])
-    """
-
-    printed = subprocess.check_output([python_with("0.7.0", tmp_path_factory), "-c", script], cwd=tmp_path, text=True)
-
-    assert printed.splitlines()[-1] == "[]"

@@ -1,4 +1,4 @@
-"""Programs of 0.4.0 that watch the store: a watch waits for a majority, and can be made anywhere."""
+"""A watch of the store waits for a majority, and can be made anywhere."""
 
 from __future__ import annotations
 
@@ -9,18 +9,13 @@ import pytest
 from nodes.kv import KvClient
 from nodes.kv import operations as op
 from tests.nodes.kv.cluster import KINDS, Town
-from zactor import AsyncClient, Message, Ref
-from zactor.replication import client
+from zactor import AsyncClient, Ref
 from zactor.replication.messages import Unavailable
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly
 
 GIVE_UP_S = 2.0
-
-
-class UnknownToLeader(Message[int]):
-    pass
 
 
 @pytest.fixture(params=KINDS)
@@ -112,19 +107,6 @@ def test_a_watch_that_was_cut_off_from_a_lasting_leader_has_no_earlier_change(to
     town.get(lambda kv: kv.put(b"key", b"own"))
 
     assert town.get(lambda kv: anext(watch)).items[0].value == b"own"
-
-
-def test_a_watch_waits_also_for_an_older_leader(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client, "FindTermStart", lambda **_fields: UnknownToLeader())
-    away = lose_majority(town)
-    values = begin_reading(town)
-    town.stage.run(2 * GIVE_UP_S)
-    town.stage.start(away[0])
-    town.stage.run(3)
-    town.get(lambda kv: kv.put(b"key", b"later"), "other")
-    town.stage.run(1)
-
-    assert values == [b"later"]
 
 
 def test_changed_says_no_without_a_majority_and_holds_no_change_back_afterwards(town: Town) -> None:

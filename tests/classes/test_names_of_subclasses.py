@@ -1,4 +1,4 @@
-"""Subclasses that were written for version 0.6.0 keep their own methods and fields."""
+"""Subclasses of zactor's classes keep their own methods and fields."""
 
 from __future__ import annotations
 

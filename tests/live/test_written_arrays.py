@@ -1,4 +1,4 @@
-"""A program of 0.4.0 whose C code writes into a received array gets right results, also in a reused block."""
+"""A program whose C code writes into a received array gets right results, also in a reused block."""
 
 from __future__ import annotations
 

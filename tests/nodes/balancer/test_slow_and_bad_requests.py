@@ -1,4 +1,4 @@
-"""Pools, policies and subclasses of `Broker` that gave right results with version 0.6.0 still do."""
+"""Slow and bad requests hold up no others, and a subclass of `Broker` keeps its own methods."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A tensor in the body of a durable class is a constant, as in 0.5.0, until an object changes it, as in 0.6.0.
+"""A tensor in the body of a durable class is a constant until an object changes it.
 
 `values/test_tensors.py` runs these tests with the real torch, and `stateful/durable/test_class_tensors.py` without it.
 """
@@ -92,7 +92,7 @@ def test_a_change_is_stored_and_no_other_object_sees_it(write: str) -> None:
 
 @pytest.mark.usefixtures("_each_shape")
 def test_a_stored_tensor_that_equals_that_of_the_class_keeps_its_values() -> None:
-    """0.6.0 has stored such a tensor for each object."""
+    """A stored state may have such a tensor for each object."""
     ground = Ground(p={"a": model_with(torch.ones(3))})
     ground.ask("self.weights = torch.ones(3)")
     deploy(ground, model_with(torch.ones(3)))

@@ -1,4 +1,4 @@
-"""Each place that limits the size of a value, as a program that runs on 0.7.0 and on this version.
+"""Each place that limits the size of a value.
 
 A place gets an order with models of an HTTP caller, members in a field of the type `Any`, and a text of `pad` bytes. It
 notes the order as it has come through, or raises.
@@ -20,7 +20,6 @@ from zactor.contracts.inputs import accepted
 from zactor.contracts.model import AcceptFields
 from zactor.message import Opaque
 from zactor.stateful.workflows.messages import RetryRun
-from zactor.testing.stage import in_virtual_time
 from zactor.values.codec import decoder, encoded, packed, read
 
 Status = enum.Enum("Status", "NEW PAID PACKED SHIPPED DELIVERED RETURNED", module=__name__)
@@ -283,17 +282,3 @@ def through(stage, place, pad):
     except (Failure, TimeoutError) as refusal:
         return str(refusal)
     return ARRIVED[0] if ARRIVED and isinstance(ARRIVED[0], Order) else "it has not arrived"
-
-
-def passes(place, pad):
-    with in_virtual_time() as stage:
-        return isinstance(through(stage, place, pad), Order)
-
-
-def largest_pad(place):
-    low, high = 0, 8 << 20
-    assert passes(place, low), place
-    while high - low > 1:
-        middle = (low + high) // 2
-        low, high = (middle, high) if passes(place, middle) else (low, middle)
-    return low

@@ -1,4 +1,4 @@
-"""Scripts around the command `zactor` get what they got from version 0.6.0."""
+"""What scripts around the command `zactor` rely on: repeated flags, the path of a README, and the hash seed."""
 
 from __future__ import annotations
 

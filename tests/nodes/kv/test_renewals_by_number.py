@@ -1,4 +1,4 @@
-"""Programs of 0.4.0 that renew a lease by its number, or whose client has an attribute `origin`."""
+"""A program may renew a lease by its number, and its client may have an attribute `origin`."""
 
 from __future__ import annotations
 
