@@ -20,7 +20,7 @@ from tests.stateful.workflows.kinds import Go, calls
 from zactor import Attempt
 from zactor.sim.escapes import SimulationEscape, guarded
 from zactor.sim.heap import WALL_NS
-from zactor.testing import Simulated
+from zactor.testing import Simulated, library_setting
 
 pytestmark = pytest.mark.costly
 
@@ -158,3 +158,19 @@ def test_a_step_that_opens_a_socket_is_told_to_get_a_stand_in():
         SimulationEscape, match=r"test_simulated_libraries.py:\d+: a step cannot use a socket.*stand-in"
     ):
         result_of(1, lambda self, go: self.step(connect))
+
+
+@pytest.mark.parametrize("form", ["function", "def", "async def", "to_thread"])
+def test_no_form_of_a_step_deletes_a_real_file(tmp_path, monkeypatch, form):
+    monkeypatch.setattr(library_setting, "temporary_folders", list)
+    file = tmp_path / "real"
+    file.touch()
+
+    async def delete():
+        await asyncio.to_thread(file.unlink) if form == "to_thread" else file.unlink()
+
+    step = {"function": file.unlink, "def": lambda: file.unlink(missing_ok=True)}.get(form, delete)
+
+    with pytest.raises(SimulationEscape, match="uses the file"):
+        result_of(1, lambda self, go: self.step(step))
+    assert file.exists()
