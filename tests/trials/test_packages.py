@@ -338,8 +338,8 @@ def test_a_package_that_stores_no_clock_counts_from_zero_like_the_actors(write, 
         assert direct.now() == 6_000
 
 
-@pytest.mark.parametrize("start_ns", [0, UPTIME_NS], ids=["of 0.8.0", "of today"])
-def test_a_made_up_time_follows_the_stored_clock_of_its_recording(start_ns):
+def test_a_made_up_time_follows_the_stored_clock_of_its_recording():
+    start_ns = UPTIME_NS
     readings = PackageReadings()
     readings.begin_turn([{"clock": start_ns + 5_000}], 0)
 

@@ -4,12 +4,13 @@ import re
 
 import pytest
 
-from tests.values.limit_places import LINES, PLACES, Order, Status, order, through
+from tests.values.places_with_a_limit import LINES, PLACES, Order, Status, order, through
 from zactor.testing.stage import in_virtual_time
 
 pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
 # By place: the largest `pad`, and words of the error for one byte more. A size is that without the notes.
+# It includes the names of the module and the file with the classes.
 LARGEST = {
     "message": (8_376_253, "has 8388609 bytes; at most 8388608"),
     "reply": (8_376_255, "has 8388609 bytes; at most 8388608"),
@@ -25,13 +26,13 @@ LARGEST = {
     "told": (8_310_760, "has 8,323,073 bytes, and at most 8,323,072"),
     "outbox": (7_444_228, "10,000 messages or 64 MiB"),
     "kept answer": (8_310_760, "has 8,323,073 bytes, and at most 8,323,072"),
-    "argument": (905_272, "has 921,601 bytes, and at most 921,600"),
+    "argument": (905_279, "has 921,601 bytes, and at most 921,600"),
     "item": (904_497, "has 921,601 bytes, and at most 921,600"),
     "feed": (821_757, "it has not arrived"),
     "idempotency": (7_444_010, "has 64 MiB of kept answers already"),
     "input": (905_497, "has 921,601 bytes, and at most 921,600"),
     "step": (905_497, "has 921,601 bytes, and at most 921,600"),
-    "history": (882_533, "has 12 MiB, which is the most"),
+    "history": (882_518, "has 12 MiB, which is the most"),
     "signal": (905_497, "has 921,601 bytes, and at most 921,600"),
     "signals": (822_757, "16 MiB of signals wait"),
     "ask": (8_310_618, "has 8,323,073 bytes, and at most 8,323,072"),

@@ -203,13 +203,12 @@ def test_a_copy_in_a_hurry_stands_only_if_it_may_and_disturbs_no_election(case: 
     assert (copy.core.election is not None) == (case == "free")
 
 
-@pytest.mark.parametrize("case", ["split", "second", "unanswered", "a third is up", "0.3.0", "not free"])
+@pytest.mark.parametrize("case", ["split", "second", "unanswered", "a third is up", "not free"])
 def test_only_the_first_copy_stands_again_and_only_when_it_cannot_win_any_more(case: str) -> None:
     census = others(down=() if case == "a third is up" else (2,))
     census.wanted = ((1, 0, 2) if case == "second" else (0, 1, 2),)
     candidacy, copy = beside(census, EndDoubt.NONE)
     candidacy.is_wary = case == "not free"
-    candidacy._ends_splits = case != "0.3.0"
     candidacy.hurry()
     copy.core.campaign(because="it stands", is_transfer=True)
     copy.core.election.on_persisted(copy.core.next_number)

@@ -30,7 +30,7 @@ from nodes.files.messages import (
 from nodes.files.metaserver.health import ASK_HEALTH, Health
 from nodes.files.metaserver.namespace import Namespace
 from nodes.files.metaserver.reclaiming import ASK_ROOM
-from nodes.files.metaserver.upgrading import ASK_FORMAT
+from nodes.files.metaserver.upgrading import ASK_FORMAT, ASK_SHARING
 from nodes.files.operations import Configure, Format, Lost, Operation, Report, decode_outcomes
 from tests.replication.callers import AskSoon
 from zactor.errors import ConnectionLost, Corrupt, Failure, Refused
@@ -100,7 +100,12 @@ class Server:
         return self.sealed[chunk]
 
 
-LEADERS_ANSWERS = {ASK_FORMAT: "it is not allowed yet", ASK_ROOM: "none", ASK_HEALTH: Health((), 0, 0, 0)}
+LEADERS_ANSWERS = {
+    ASK_SHARING: "it is not allowed yet",
+    ASK_FORMAT: "it is not allowed yet",
+    ASK_ROOM: "none",
+    ASK_HEALTH: Health((), 0, 0, 0),
+}
 """The answers to the queries that a leader answers itself, without its namespace."""
 
 

@@ -230,11 +230,11 @@ def test_the_upgrade_writes_one_snapshot_that_older_versions_refuse(system) -> N
 
 def test_sharing_waits_until_each_replica_has_shown_its_version(monkeypatch) -> None:
     with monkeypatch.context() as older:
-        for question in ("ASK_SHARING", "ASK_IDS"):  # both are refused, as by version 0.3
+        for question in ("ASK_SHARING", "ASK_IDS"):  # both are refused
             older.setattr(f"nodes.files.metaserver.upgrading.{question}", b"unknown")
         system = System(servers=2, replicas=3)
         away = next(name for name in system.metadata if name != leader_of(system))
-        with pytest.raises(NotUpgraded, match=f"{away} runs a version before 0.4"):
+        with pytest.raises(NotUpgraded, match=f"{away} does not know this format"):
             system.append("/log", b"a")
         system.kill(away)
     system.run(6)

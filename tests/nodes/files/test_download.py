@@ -305,7 +305,7 @@ async def test_a_reader_by_id_pins_again_only_in_a_new_session_and_renews_it_dur
 
 
 @timed
-async def test_a_pinned_reader_waits_for_its_server_although_an_older_leader_cannot_locate_a_removed_file():
+async def test_a_pinned_reader_waits_for_its_server_although_the_leader_cannot_locate_a_removed_file():
     cluster = TimedCluster()
     await cluster.files.put(b"old", "/a")
     reader = await cluster.files.open("/a")

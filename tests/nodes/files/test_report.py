@@ -110,8 +110,8 @@ class Looks:
     async def usage(self) -> None:
         return None
 
-    async def health(self) -> Health | None:
-        return None
+    async def health(self) -> Health:
+        return Health((), 0, 0, 2)
 
 
 def emptied(*looks: ServerSpace, monkeypatch: pytest.MonkeyPatch) -> tuple[int, list[int]]:

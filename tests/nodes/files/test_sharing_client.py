@@ -1,4 +1,4 @@
-"""Clients of shared content, on a file system in memory: appends, copies, snapshots, merges, and older servers."""
+"""Clients of shared content, on a file system in memory: appends, copies, snapshots, and merges."""
 
 from __future__ import annotations
 
@@ -316,22 +316,3 @@ def test_a_client_waits_for_a_new_file_system_to_allow_sharing():
     cluster.ready_ns = int(UPGRADE_WAIT_S / 2 * 1e9)
 
     assert asyncio.run(FilesClient(cluster, Ref("metadata")).append(b"a", "/a")).size == 1
-
-
-def test_an_older_leader_has_no_usage_and_no_snapshots_and_a_missing_leader_is_no_older_one():
-    cluster = UpgradingCluster()
-    cluster.obstacle = ""
-    files = FilesClient(cluster, Ref("metadata"))
-
-    def elect(_server, _message):
-        cluster.time_ns += int(GIVE_UP_S * 1e9)
-        raise Unavailable("no leader")
-
-    async def story():
-        assert (await files.usage(), await files.snapshots()) == (None, ())
-        cluster.before = elect
-        for call in (files.usage(), files.append(b"a", "/a")):
-            with pytest.raises(Unavailable):
-                await call
-
-    asyncio.run(story())

@@ -13,8 +13,8 @@ from nodes.kv import export
 from nodes.kv import operations as op
 from nodes.kv.locks import Election
 from tests.nodes.kv.terminal import Shown, Terminal
-from zactor.errors import AskTimeout, ConnectionLost, Unhandled
-from zactor.replication.messages import EndSession, Query, Rewind, Submit, Unavailable
+from zactor.errors import AskTimeout, ConnectionLost
+from zactor.replication.messages import EndSession, Query, Submit, Unavailable
 from zactor.testing.stage import Stage
 
 pytestmark = pytest.mark.costly
@@ -237,15 +237,6 @@ def test_a_saved_file_replaces_the_values_of_a_store_only_with_merge(terminal: T
     assert terminal.values() == {b"a": b"saved", b"b": b"later"}
     file.write_text("text")
     assert terminal.run(f"restore {file}").error.startswith(f"{file}:1: this line is not")
-
-
-def test_a_leader_of_an_older_version_restores_with_a_warning(terminal: Terminal) -> None:
-    terminal.fail(Unhandled("no such message"), Rewind)
-
-    shown = terminal.run("restore -", b"".join(export.written(7, [op.Item(b"a", b"1", 1, 1, 1)])))
-
-    assert (shown.out, shown.code, terminal.values()) == ("1 keys\n", 0, {b"a": b"1"})
-    assert shown.error.startswith("the leader runs an older zactor")
 
 
 def test_load_shows_its_figures_beside_its_history(terminal: Terminal, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Real processes: clients live through `down --delete-state` and `up`; stores of 0.4.0 go on as before."""
+"""Real processes: clients live through `down --delete-state` and `up`."""
 
 from __future__ import annotations
 

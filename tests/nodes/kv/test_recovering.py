@@ -148,7 +148,7 @@ def test_a_change_at_the_end_of_the_log_gets_no_revision_of_a_lost_change(town: 
             town.stage.start(name)
     town.stage.run(3.0)
     assert len({store.digest() for store in town.stores()}) == 1
-    assert len(town.stage.logged("snapshot_installed")) == 2, "peers of 0.6.0 could not apply the entry"
+    assert len(town.stage.logged("snapshot_installed")) == 2, "a snapshot replaces the entry"
 
 
 @pytest.mark.costly

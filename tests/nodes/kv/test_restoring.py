@@ -124,7 +124,7 @@ def test_a_change_that_only_a_deposed_leader_had_gets_a_new_revision(town: Town,
     assert read(town, b"early") == story.early
     assert len(town.stage.logged("revisions_renewed")) == 1
     town.stage.run(1.0)
-    assert len(town.stage.logged("snapshot_taken")) == 3 - away, "zactor 0.6.0 could not apply the entry"
+    assert len(town.stage.logged("snapshot_taken")) == 3 - away, "a snapshot replaces the entry"
     for name in story.others[:away]:
         town.stage.start(name)
     town.stage.run(2.0)

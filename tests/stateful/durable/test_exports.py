@@ -42,19 +42,19 @@ def test_an_export_without_a_needed_entry_or_with_a_nameless_timer_is_refused(va
 
 
 @pytest.mark.parametrize(
-    ("number", "more"),
+    "more",
     [
-        (1, {}),
-        (2, {SHAPES: with_shapes(None, frozenset([Point]))}),
-        (2, {"t1": TIMER.entry()}),
-        (3, {"t1": TIMER._replace(line="@daily").entry()}),
-        (4, {"F": b"head"}),
+        {},
+        {SHAPES: with_shapes(None, frozenset([Point]))},
+        {"t1": TIMER.entry()},
+        {"t1": TIMER._replace(line="@daily").entry()},
+        {"F": b"head"},
     ],
 )
-def test_an_older_version_refuses_just_the_exports_that_it_would_misread(monkeypatch, number: int, more) -> None:
+def test_an_export_is_read_back_and_one_of_a_later_format_is_refused(monkeypatch, more) -> None:
     content = write_copy(Entries(LEAST | more))
+    number = export.FORMAT
 
-    monkeypatch.setattr(export, "FORMAT", number)
     assert read_copy(content).values == LEAST | more
     monkeypatch.setattr(export, "FORMAT", number - 1)
     with pytest.raises(Corrupt, match=f"the saved state has format {number}"):

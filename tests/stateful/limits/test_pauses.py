@@ -12,7 +12,6 @@ from tests.stateful.limits.kinds import Job, outside
 from tests.stateful.limits.restarts import restart_within_process
 from tests.stateful.limits.test_limit import Site, each_worker, site
 from zactor import AskTimeout, Limit, Refused, RetryAfter, UserError, Workflow
-from zactor.clients.run_calls import AsyncRunCalls, RunCalls
 from zactor.stateful.limits import cli, lines
 from zactor.stateful.limits.client import next_look
 from zactor.stateful.limits.messages import GetLimitPause, LimitPause
@@ -137,24 +136,6 @@ def test_a_pause_names_a_bad_key_too_many_keys_and_a_resume_in_between(site, mon
         site.stage.pause_limit("crm", 17)
     with pytest.raises(Refused, match="resumed crm while"):
         next_look("crm", None, LimitPause(is_paused=False), 1.0)
-
-
-@pytest.mark.parametrize("calls", [RunCalls, AsyncRunCalls])
-def test_a_client_does_not_pause_a_limit_with_a_copy_that_would_overlook_that(calls):
-    def report(process):
-        if process == "away":
-            raise AskTimeout("no answer")
-        return {"version": {"new": "0.4.0", "old": "0.3.0"}[process]}
-
-    async def report_later(process):
-        return report(process)
-
-    client = calls()
-    client.book = SimpleNamespace(nodes={"crm/0": "away", "crm/1": "new", "crm/2": "old", "crm2": "other"})
-    client.inspect = report if calls is RunCalls else report_later
-    client.ask = None
-    with pytest.raises(Refused, match="crm runs an older zactor that cannot pause a limit"):
-        asyncio.run(client.pause_limit("crm"))
 
 
 @each_worker
