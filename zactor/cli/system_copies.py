@@ -226,7 +226,6 @@ include = ["MODULE*"]
 [tool.pytest.ini_options]
 pythonpath = ["."]
 testpaths = ["tests"]
-zactor_unexplained = "fail" # a test fails for any exception, lost message or hang that it has not allowed
 """,
     ".gitignore": ".zactor/\n__pycache__/\n*.egg-info/\n",
 }

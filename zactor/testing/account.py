@@ -4,34 +4,37 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from msgspec.structs import replace
-
 from zactor.account.expectations import Expectations
 from zactor.account.run_account import RunAccount
-from zactor.account.stragglers import Straggler, holding_handlers, holding_trouble
-from zactor.account.troubles import Trouble, merged, unchecked
+from zactor.account.stragglers import Straggler
+from zactor.account.troubles import Trouble, merged, node_of, unchecked
 from zactor.account.witness import KernelWitness
-from zactor.kernel.formats.work import ActorWork
 from zactor.testing.unasked import FailureKind, is_within
 from zactor.values.text import did_you_mean
 
-HELD_NS = 60_000_000_000
-"""A handler that has kept its mailbox shut for so long when a test ends is reported, also if no time may pass."""
+SEEN_MAX = 10_000
+"""The most texts that are kept. A test may get errors in a long loop."""
 
 
 class StageAccount:
-    """The troubles of one stage, without those that the test has allowed."""
+    """The troubles of one stage, without those that the test has allowed or seen."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
         self._account = RunAccount()
         self.created = self._account.created
         self._allowed: list[tuple[FailureKind, str | None]] = []
         self._names: dict[str, str] = {}  # the names of nodes that the test has used, each with the method
+        self._seen: set[tuple[str, bool]] = set()  # the texts that the test has got, and whether each was an error
         self.witness = KernelWitness(self._account.note, now_s, self._account.note_unread)
 
     def allow(self, kind: FailureKind, node: str | None) -> None:
         """Leave out the earlier and later troubles that fit."""
         self._allowed.append((kind, node))
+
+    def note_seen(self, text: str, *, is_error: bool) -> None:
+        """Leave out the troubles of which the test has learnt by this error or log event."""
+        if len(self._seen) < SEEN_MAX:
+            self._seen.add((text, is_error))
 
     def note_name(self, name: str, method: str) -> None:
         """Note a name that must be that of an actor by the end of the test. A typo could let the test pass."""
@@ -41,13 +44,6 @@ class StageAccount:
         """Add the stragglers that are left after a wait."""
         for each in stragglers.values():
             self._account.add(each)
-
-    def add_held(self, work: Mapping[str, ActorWork]) -> None:
-        """Add the handlers that seem to hang, without a wait. One that awaits an answer ends at its deadline."""
-        for actor, handler in holding_handlers(work):
-            if handler.age_ns >= HELD_NS or handler.awaits == "a timer":
-                trouble = holding_trouble(actor, handler)
-                self._account.add(replace(trouble, what=f"the test has ended while {trouble.what}"))
 
     def close(self, expectations: Expectations, added: Iterable[str]) -> tuple[Trouble, ...]:
         """Return all troubles, and forget them. `added` has the names of the nodes, also of those that never began."""
@@ -64,9 +60,21 @@ class StageAccount:
         return merged(troubles)
 
     def _is_allowed(self, trouble: Trouble) -> bool:
-        return any(
+        return any(_tells_of(trouble, *each) for each in self._seen) or any(
             _fits(trouble, kind) and (node is None or is_within(trouble.actor, node)) for kind, node in self._allowed
         )
+
+
+def _tells_of(trouble: Trouble, text: str, is_error: bool) -> bool:
+    """Return whether a text has the trouble's name, such as its class, beside its node or its detail.
+
+    The error of an ask also stands for a trouble of its target that is no exception, such as a dead letter.
+    """
+    has_name = trouble.allow[0].rpartition(".")[2] in text
+    has_source = node_of(trouble.actor) in text or (bool(trouble.detail) and trouble.detail.removesuffix("...") in text)
+    if trouble.sort == "exception":
+        return has_name and has_source
+    return trouble.has_happened and has_source and (has_name or is_error)
 
 
 def _fits(trouble: Trouble, kind: FailureKind) -> bool:

@@ -17,8 +17,8 @@ from zactor.clients.aio import AsyncClient
 from zactor.clients.blocking import Client
 from zactor.clients.connection import RunConnection
 from zactor.errors import UserError
-from zactor.kernel.caller import Caller
-from zactor.kernel.cell import Cell
+from zactor.kernel.caller import Caller, watch_results
+from zactor.kernel.cell import Cell, Wait
 from zactor.live.book import Book, BookEntry
 from zactor.plugins.apart import within
 from zactor.testing.loop import END_S, LOOK_S, StageLoop
@@ -81,7 +81,12 @@ class StageClients:
         """Return a client that sends as this actor. The actor is a probe outside of the topology."""
         client = StageAsyncClient(cell, self._book(), self.loop)
         self._clients.append(client)
+        watch_results(cell.kernel, self._on_result)
         return client
+
+    def _on_result(self, wait: Wait) -> None:
+        if wait.error is not None:
+            self._stage._note_error(wait.error)
 
     def publish(self) -> None:
         """Give each client a new address book, after nodes were added."""

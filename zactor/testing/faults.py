@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast, overload
@@ -153,6 +153,9 @@ class Simulated(Stage):
                 yield escapes
             finally:
                 self.sim.end_handlers()
+
+    def _after_test(self) -> AbstractContextManager[object]:
+        return nullcontext()  # the stage's own guard is still on
 
     def _place(self, instance: Instance, process: str) -> None:
         super()._place(instance, process)

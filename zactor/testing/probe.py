@@ -119,7 +119,7 @@ class Answer(Generic[A]):
         __tracebackhide__ = True
         self._stage.until(lambda: self._wait.done, within=None, what="the answer")
         if self._wait.error is not None:
-            self._stage._unasked.note_answer(self._wait.error)
+            self._stage._note_error(self._wait.error)
             raise self._wait.error
         value: A = self._wait.value
         return value
@@ -141,8 +141,12 @@ class StageStream(StreamItems[A]):
 
     def __next__(self) -> A:
         __tracebackhide__ = True
-        while (has_items := self._fill()) is None:
-            self._stage.until(self._inflow.has_news, within=None, what="the next item")
+        try:
+            while (has_items := self._fill()) is None:
+                self._stage.until(self._inflow.has_news, within=None, what="the next item")
+        except Failure as error:
+            self._stage._note_error(error)
+            raise
         if not has_items:
             raise StopIteration
         item: A = self._unread.popleft()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -20,12 +20,14 @@ import msgspec
 from zactor.account.expectations import Expectations
 from zactor.account.stragglers import Straggler, still_there, stragglers_in
 from zactor.account.troubles import Trouble
+from zactor.account.unawaited import watching_awaits
 from zactor.actor import Actor, describe
 from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
 from zactor.clients.tracebacks import attach_traceback
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InLoggingTest, InTurns
+from zactor.errors import DiskFailed, Failure, Refused
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.caller import give_witness, watch_received_failures, watch_unasked_failures
 from zactor.kernel.cell import Cell
@@ -35,6 +37,7 @@ from zactor.kernel.scheduler import Kernel
 from zactor.live.collector import uncollected
 from zactor.message import Keyed, Message, Ref, Stream
 from zactor.plugins.registry import did_you_mean, find
+from zactor.sim.effects import EffectGuard, effects_refused
 from zactor.sim.escapes import SimulationEscape, StandIns
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.launcher import fill
@@ -113,7 +116,7 @@ class Stage(RunCalls):
         self._escapes: list[str] = []  # `__enter__` puts the list of `guard` here, which the guard fills
         self._logs_debug: set[str] = set()  # the nodes whose processes keep debug events
         self._clients: StageClients | None = None  # made on first use, since most tests need no event loop
-        self._unasked = UnaskedFailures()
+        self._unasked = UnaskedFailures(() if self.seed is None else (Failure, DiskFailed))
         self._account = StageAccount(self._seconds)
         self.__has_ended = False
         self.__invariants: StageInvariants | None = None  # made on first use, so that other tests do not pay for it
@@ -760,17 +763,31 @@ class Stage(RunCalls):
     def logged(self, event: str, node: Any = None) -> list[dict[str, Any]]:
         """Return the log events named `event`, oldest first. Each event is a dict of its fields.
 
-        If `node` is given, return only the events that this node or entity has logged.
+        If `node` is given, return only the events that this node or entity has logged. A trouble that the test finds
+        in this way, as in the event `handler_failed`, does not fail the test.
         """
         name = None if node is None else name_of(node)
         if name is not None and name != "nemesis":
             self._account.note_name(name, "logged")
         found = [(who, LoggedFields(fields)) for _, _, who, what, fields in self._story.logs if what == event]
         whole, _, key = (name or "").partition(":")
-        if whole not in self._sharded:
-            return [fields for who, fields in found if name in (None, who)]
-        names = {each.name for each in self._sharded[whole]}
-        return [fields for who, fields in found if who in names and (not key or fields.get("key") == key)]
+        if whole in self._sharded:
+            names = {each.name for each in self._sharded[whole]}
+            found = [(who, fields) for who, fields in found if who in names and (not key or fields.get("key") == key)]
+        else:
+            found = [(who, fields) for who, fields in found if name in (None, who)]
+        for who, fields in found:
+            text = " ".join(map(str, (who, event, *fields.values())))
+            self._unasked.note_seen(text)
+            self._account.note_seen(text, is_error=False)
+        return [fields for _, fields in found]
+
+    def _note_error(self, error: BaseException) -> None:
+        """Note that the test has got an error. The trouble behind that error then fails nothing."""
+        if not isinstance(error, Refused):
+            text = f"{type(error).__name__}: {error}"
+            self._unasked.note_seen(str(error))
+            self._account.note_seen(text, is_error=True)
 
     def expect_failure(self, kind: FailureKind = Exception, node: Any = None, within: TimeSpan = 3.0) -> str:
         """Wait for a handler to raise an exception that no caller receives, and return the error message.
@@ -799,9 +816,8 @@ class Stage(RunCalls):
     def allow_failures(self, kind: FailureKind = Exception, node: Any = None) -> None:
         """Say that an exception of an actor, or another trouble such as a dead letter, is meant.
 
-        pytest otherwise reports the trouble in its summary. With the setting `zactor_unexplained = fail` it fails the
-        test, and so does `zactor_strict` for an exception that no caller receives. Unlike `expect_failure`, this method
-        does not require that a failure happens.
+        Otherwise the trouble fails the test, unless the test has got it as an error. Unlike `expect_failure`, this
+        method does not require that a failure happens.
 
         Args:
             kind: The failures to allow: an exception class, a tuple of such classes, or a substring of the report,
@@ -838,7 +854,7 @@ class Stage(RunCalls):
 
     # --- the end of a test
     def _end_test(self, *, has_failed: bool) -> None:
-        """Report the troubles so far. Raise AssertionError if a setting asks for that, unless the test has failed."""
+        """Report the troubles so far. Raise AssertionError for them, unless the test has failed."""
         __tracebackhide__ = True
         is_first = not self.__has_ended
         self.__has_ended = True
@@ -849,10 +865,7 @@ class Stage(RunCalls):
             return
         expectations = Expectations()
         if is_first and not has_failed:
-            if unexplained.mode == "fail":
-                self._await_stragglers()
-            else:  # further time could call real code after the test's patches have gone
-                self._account.add_held(self._work())
+            self._await_stragglers()
             if self._clients is not None:
                 self._clients.note_failed_tasks()
             if self.__invariants is not None:
@@ -868,10 +881,16 @@ class Stage(RunCalls):
             return  # the test has expected an error after which no time can pass
         end_ns = self.now_ns + to_ns(PATIENCE_S)
         stragglers = self._stragglers()
-        while stragglers and self.now_ns < end_ns:
-            self._advance(STRAGGLERS_S, lambda: False)
-            stragglers = still_there(stragglers, self._stragglers())
+        with self._after_test() if stragglers else nullcontext():
+            while stragglers and self.now_ns < end_ns:
+                self._advance(STRAGGLERS_S, lambda: False)
+                stragglers = still_there(stragglers, self._stragglers())
         self._account.add_stragglers(stragglers)
+
+    def _after_test(self) -> AbstractContextManager[object]:
+        """Return the guard for the time after the test. Its patches have gone, so an actor might call real code."""
+        self.allow_failures(SimulationEscape)
+        return effects_refused(EffectGuard(is_on=lambda: self._is_running, error_for=SimulationEscape))
 
     def _stragglers(self) -> dict[Straggler, Trouble]:
         return stragglers_in(self._backend.unready(), self._work())
@@ -891,8 +910,9 @@ class Stage(RunCalls):
         return exits_raised(lambda: self._is_running, self._escapes)
 
     def __enter__(self) -> Self:
-        self._guard = self.guard()
-        self._escapes = self._guard.__enter__()
+        self._guard = ExitStack()
+        self._escapes = self._guard.enter_context(self.guard())
+        self._guard.enter_context(watching_awaits())
         capture.listen(self._libraries)
         return self
 

@@ -1,4 +1,4 @@
-"""Collects the failures of a stage that no asker gets. With the setting `zactor_strict`, they fail the test."""
+"""Collects the failures of a stage that no asker gets. They fail the test, unless `zactor_strict` is off."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LISTED_MAX = 3
 KEPT_MAX = 10_000
 """The most failures that a stage keeps. A handler may fail in an endless loop."""
 
-is_strict = False
+is_strict = True
 """The setting `zactor_strict` of the present run of pytest. It also holds for a stage that a test makes itself."""
 
 FailureKind: TypeAlias = type[BaseException] | tuple[type[BaseException], ...] | str
@@ -33,6 +33,10 @@ class UnaskedFailure(NamedTuple):
     text: str
     traceback: str
 
+    def is_in(self, text: str) -> bool:
+        """Return whether the text of an error or of a log event tells of this failure."""
+        return self.text in text or is_parked_text(text, self.actor)
+
     def fits(self, kind: FailureKind, node: str | None) -> bool:
         """Return whether the failure is of that kind, and of that node or its replicas, entities or children."""
         if node is not None and not is_within(self.actor, node):
@@ -41,9 +45,10 @@ class UnaskedFailure(NamedTuple):
 
 
 class UnaskedFailures:
-    """The failures of one stage that the test has not expected."""
+    """The failures of one stage that the test has not expected. The stage's faults explain the classes `explained`."""
 
-    def __init__(self) -> None:
+    def __init__(self, explained: tuple[type[BaseException], ...] = ()) -> None:
+        self._explained = explained
         self._failures: list[UnaskedFailure] = []
         self._allowed: list[tuple[FailureKind, str | None]] = []
         self._allowed_failures: list[UnaskedFailure] = []  # `take` still finds them
@@ -51,7 +56,7 @@ class UnaskedFailures:
     def add(self, actor: str, kind: type[BaseException], text: str, traceback: str) -> None:
         """Note a failure: the kernel's hook `on_unasked_failure`."""
         failure = UnaskedFailure(actor, kind, text, traceback)
-        is_allowed = any(failure.fits(*each) for each in self._allowed)
+        is_allowed = issubclass(kind, self._explained) or any(failure.fits(*each) for each in self._allowed)
         kept = self._allowed_failures if is_allowed else self._failures
         if len(kept) < KEPT_MAX:
             kept.append(failure)
@@ -76,22 +81,22 @@ class UnaskedFailures:
         self._allowed_failures.remove(found)
         return found
 
-    def note_answer(self, error: BaseException) -> None:
-        """Forget the failure of a parked run, if this error has told the test of it."""
-        self._failures = [each for each in self._failures if not is_parked_text(str(error), each.actor)]
+    def note_seen(self, text: str) -> None:
+        """Forget the failures of which this error or log event has told the test."""
+        self._failures = [each for each in self._failures if not each.is_in(text)]
 
     def forget(self) -> None:
         """Forget the failures so far, since the test has failed or was skipped for another reason."""
         self._failures = []
 
     def check(self) -> None:
-        """Raise AssertionError for the failures since the last check, if the setting `zactor_strict` is on."""
+        """Raise AssertionError for the failures since the last check, unless the setting `zactor_strict` is off."""
         __tracebackhide__ = True
         failures = self._failures
         self._failures = []
         if not (failures and is_strict):
             return
-        lines = [f"{len(failures)} {plural(len(failures), 'failure')} not reported to any caller (zactor_strict)"]
+        lines = [f"{len(failures)} {plural(len(failures), 'failure')} not reported to any caller"]
         for each in failures[:LISTED_MAX]:
             lines += [each.text, *(f"    {line}" for line in each.traceback.splitlines())]
         lines.append("if that is intended, call expect_failure(...) or allow_failures(...) of the stage")

@@ -5,7 +5,7 @@ pytest loads this file in every project, so it imports nothing of the kernel.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
@@ -23,22 +23,21 @@ PROPERTY = "zactor_unexplained"
 SHOWN_MAX = 10
 """The most kinds of trouble in the summary."""
 
-mode = "ignore"
+mode = "fail"
 """The setting of the present run of pytest. It also holds for a stage that a test makes itself."""
 
 _reported: list[list[str]] = []
 """The troubles since the last report of a test: the kind, the line and the hint of each."""
 
 
-def report(troubles: Iterable[Trouble]) -> None:
-    """Keep the troubles of a stage for the summary, or raise AssertionError for them, as the setting says."""
+def report(troubles: Sequence[Trouble]) -> None:
+    """Raise AssertionError for the troubles of a stage. Under `report`, only an exception is a reason for that."""
     __tracebackhide__ = True
-    rows = [[each.kind, each.line(), _hint(each)] for each in troubles]
-    if rows and mode == "fail":
-        lines = (f"{line}\n  {hint}" for _, line, hint in rows)
-        raise AssertionError("\n".join([f"{len(rows)} unexplained (zactor_unexplained)", *lines]))
-    if mode == "report":
-        _reported.extend(rows)
+    if mode == "fail" or any(each.sort == "exception" for each in troubles):
+        lines = [f"{each.line()}\n  {_hint(each)}" for each in troubles]
+        if lines:
+            raise AssertionError("\n".join([f"{counted(len(lines), 'trouble')} that the test has not seen", *lines]))
+    _reported.extend([each.kind, each.line(), _hint(each)] for each in troubles)
 
 
 def _hint(trouble: Trouble) -> str:
@@ -83,5 +82,5 @@ class UnexplainedSummary:
             terminalreporter.write_line(f"    {example.hint}")
         shown = f" ({SHOWN_MAX} are shown)" if len(self._examples) > SHOWN_MAX else ""
         terminalreporter.write_line(
-            f"{len(self._examples)} unexplained{shown}; with the setting `zactor_unexplained = fail`, such a test fails"
+            f"{len(self._examples)} unexplained{shown}; without `zactor_unexplained = report`, such a test fails"
         )

@@ -391,8 +391,6 @@ py-modules = ["MODULE"]
 pythonpath = ["."]
 testpaths = ["tests"]
 addopts = ["-ra"]
-zactor_strict = true # a test fails if a handler raises and nobody asked
-zactor_unexplained = "fail" # and for any other exception, lost message or hang that the test has not allowed
 zactor_logging = true # processors, capture_logs and caplog see self.log
 
 [tool.mypy]
