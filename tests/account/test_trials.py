@@ -1,4 +1,4 @@
-"""`zactor sim` shows what is unexplained beside the verdict, and one key makes that fail."""
+"""`zactor sim` fails on what is unexplained, and one key asks for less."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from zactor import Actor, Failure, Refused, Ref, Secret, Workload, method
 from zactor.judges import about
 
 CACHE = defaultdict(list)
+SERIALS = []
 CONSTANT = {"a": [float("nan")]}
 
 
@@ -50,6 +51,8 @@ class Parser(Actor):
             raise RuntimeError("gave up") from Refused()
         if self.count == 5 and self.bug == "secret":
             raise LookupError(f"no account for {Secret('sesame' * 2).reveal()}")
+        if self.count == 5 and self.bug == "letter":
+            self.tell(Ref("nobody"), Parser.ping())
         if self.bug == "variables":
             CACHE["a"].append(1)
             Parser.totals[0] += 1
@@ -88,6 +91,7 @@ class User(Workload):
                 except Failure as failure:
                     self.unknown(operation, failure)
             self.tell(self.parser, Parser.ping())
+            SERIALS.append(self.number)  # no fault ends a client, so clients may share a variable
             if self.number and self.now_ns() - self.began_ns < 1e8 and self.is_alone:
                 self.tell(self.parser, Parser.late())
             await self.sleep(0.2)
@@ -159,38 +163,38 @@ def rows(sim, *words, **named):
 
 
 def test_a_correct_trial_has_no_report(sim):
-    code, out, errors = sim(keys="unexplained: fail, judges: [FILE:asserting]")
+    code, out, errors = sim(keys="judges: [FILE:asserting]")
 
     assert (code, errors) == (0, "")
     assert out.startswith("seed 1    ok        ")
     assert len(out.splitlines()) == 1
 
 
-def test_a_kind_takes_three_lines_however_many_seeds_have_it_and_the_last_line_has_the_count(sim):
-    code, out, errors = sim("t.yaml", "--seeds", "1..3", bug="json")
+def test_a_reported_kind_is_printed_once_and_the_last_line_has_the_count(sim):
+    code, out, _ = sim("t.yaml", "--seeds", "1..3", bug="letter", keys="unexplained: report")
 
     assert code == 0
     assert out.count(" ok, 1 unexplained ") == 3
-    assert sum("JSONDecodeError" in line for line in (out + errors).splitlines()) == 3
+    assert out.count("became a dead letter") == 1
     assert out.splitlines()[-1].startswith("1 unexplained, in 3 of 3 seeds")
 
 
-def test_json_gains_a_field_and_the_seed_keeps_its_hash_with_and_without_allow(sim):
-    _, [reported] = rows(sim, bug="json")
-    _, [allowed] = rows(sim, bug="json", keys="unexplained: fail, allow: [JSONDecodeError]")
+def test_json_has_the_troubles_and_the_seed_keeps_its_hash_with_and_without_allow(sim):
+    _, [reported] = rows(sim, bug="letter", keys="unexplained: report")
+    _, [allowed] = rows(sim, bug="letter", keys="allow: [ping]")
 
     [trouble] = reported.pop("unexplained")
-    assert (trouble["sort"], trouble["actor"], trouble["allow"][0]) == ("exception", "parser", "JSONDecodeError")
+    assert (trouble["sort"], trouble["actor"], trouble["allow"][0]) == ("dead_letter", "nobody", "ping")
     assert allowed.pop("unexplained") == []
     assert reported == allowed
-    assert (reported["verdict"], reported["warnings"]) == ("ok", [])
+    assert reported["verdict"] == "ok"
     assert "expectations" not in reported
 
 
 def test_the_bundle_of_an_exception_ends_there_shrinks_and_knows_the_fix(sim, tmp_path):
     sim(bug="json")
     [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
-    assert json.loads(bundle.read_text())["zactor_bundle"] == 4
+    assert json.loads(bundle.read_text())["zactor_bundle"] == 5
 
     code, out, errors = sim(str(bundle), "--shrink", "--story", bug="json")
 
@@ -203,21 +207,33 @@ def test_the_bundle_of_an_exception_ends_there_shrinks_and_knows_the_fix(sim, tm
     assert sim(str(bundle))[0] == 0
 
 
+@pytest.mark.parametrize("other", [{"version": "0.8.0"}, {"zactor_bundle": 4}], ids=str)
+def test_a_bundle_of_another_release_that_passes_does_not_say_that_its_failure_is_gone(sim, tmp_path, other):
+    sim(bug="json")
+    [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
+    bundle.write_text(json.dumps(json.loads(bundle.read_text()) | other))
+    assert sim(str(bundle))[0] == 3
+    bundle.write_text(bundle.read_text().replace("bug: 'json'", "bug: ''"))
+
+    code, _, errors = sim(str(bundle))
+
+    assert (code, "it is not known whether" in errors, "no longer" in errors) == (1, True, False)
+
+
 @pytest.mark.parametrize(
     ("bug", "keys", "rule"),
     [
-        ("json", "strict: true", ""),
-        ("json", "unexplained: fail", "unexplained"),
-        ("key", "", "mistake"),
-        ("key", "unexplained: fail", "unexplained"),
+        ("json", "", "unexplained"),
+        ("json", "strict: false, unexplained: report", "unexplained"),
+        ("letter", "", "unexplained"),
+        ("letter", "unexplained: report", ""),
         ("key", "allow: [KeyError]", ""),
-        ("key", "allow: [IndexError]", "mistake"),
-        ("key", "unexplained: fail, allow: [Parser.parse()]", ""),
-        ("wrapped", "", "mistake"),
-        ("wrapped", "unexplained: fail", ""),
+        ("key", "allow: [IndexError]", "unexplained"),
+        ("key", "allow: [Parser.parse()]", ""),
+        ("wrapped", "", ""),
     ],
 )
-def test_the_sixteen_names_decide_only_without_the_key(sim, bug, keys, rule):
+def test_each_trouble_fails_and_no_key_spares_an_exception(sim, bug, keys, rule):
     code, [row] = rows(sim, bug=bug, keys=keys)
 
     assert (code, row["rule"]) == (3 if rule else 0, rule)
@@ -230,24 +246,29 @@ def test_a_wrong_value_of_the_key_is_refused(sim):
     assert "sim.unexplained: expected report or fail, found true" in errors
 
 
-def test_an_entry_that_has_allowed_nothing_is_named_with_a_suggestion_and_fails_nothing(sim):
-    code, _, errors = sim(bug="json", keys="allow: [JSONDecodeEror]")
+def test_an_entry_that_has_allowed_nothing_is_named_with_a_suggestion(sim):
+    _, _, errors = sim(bug="json", keys="allow: [JSONDecodeEror]")
 
-    assert code == 0
+    assert sim(keys="allow: [JSONDecodeError]")[0] == 0
     assert "sim.allow: 'JSONDecodeEror' has allowed nothing. Did you mean 'JSONDecodeError'?" in errors
 
 
-@pytest.mark.parametrize(("keys", "code"), [("", 0), ("unexplained: fail", 3)])
-def test_the_last_seed_bears_a_function_that_no_seed_has_answered(sim, keys, code):
-    found, (first, last) = rows(sim, "--seeds", "1..2", bug="refuses", keys=keys)
+@pytest.mark.parametrize(("keys", "code"), [("unexplained: report", 0), ("", 3)])
+def test_the_last_seed_bears_what_no_seed_has_met(sim, keys, code):
+    found, (first, last) = rows(sim, "--seeds", "1..2", keys=f"judges: [linearizable], {keys}", workload="Writer")
 
     assert (found, first["unexplained"]) == (code, [])
-    assert [each["what"] for each in last["unexplained"]] == ["no write was answered"]
-    assert last["unexplained"][0]["count"] > first["operations"]
+    assert [each["allow"] for each in last["unexplained"]] == [["read"]]
+
+
+def test_a_function_that_is_never_answered_fails(sim):
+    code, out, _ = sim(bug="refuses", keys="allow: [ping]")
+
+    assert (code, "no write was answered" in out) == (3, True)
 
 
 def test_a_function_may_be_allowed_to_have_no_answer(sim):
-    code, _, errors = sim(bug="refuses", keys="unexplained: fail, allow: [write], judges: [FILE:asserting]")
+    code, _, errors = sim(bug="refuses", keys="allow: [write, ping], judges: [FILE:asserting]")
 
     assert (code, errors) == (0, "")
 
@@ -266,15 +287,17 @@ def test_a_function_may_be_allowed_to_have_no_answer(sim):
 def test_a_written_fault_that_has_not_happened_is_reported(sim, fault, expected):
     code, out, _ = sim(faults=f"{FAULTS}, {fault}")
 
-    assert code == 0
-    assert any(line.startswith("  unchecked: ") and expected in line for line in out.splitlines()), out
+    assert code == 3
+    assert any(
+        line.startswith(("  unchecked: ", "  unexplained: ")) and expected in line for line in out.splitlines()
+    ), out
 
 
 def test_late_faults_can_be_allowed_by_themselves(sim):
     faults = f"{FAULTS}, {{at: 30s, do: kill, node: parser}}"
 
-    assert sim(faults=faults, keys="unexplained: fail")[0] == 3
-    assert sim(faults=faults, keys="unexplained: fail, allow: [late_faults]")[0] == 0
+    assert sim(faults=faults)[0] == 3
+    assert sim(faults=faults, keys="allow: [late_faults]")[0] == 0
 
 
 def test_an_invariant_that_has_not_seen_its_class_is_reported(sim):
@@ -290,14 +313,8 @@ def test_a_name_that_an_invariant_never_finds_is_reported_unless_it_may_be_that_
     assert (trouble["allow"], trouble["detail"]) == (["prser"], "`actors` never has that name. Did you mean 'parser'?")
 
 
-def test_clients_that_read_nothing_back_are_reported(sim):
-    _, out, _ = sim(keys="judges: [linearizable]", workload="Writer")
-
-    assert "unchecked: the clients have recorded no read of a key that they wrote" in out
-
-
-def test_handlers_that_always_raise_are_listed_and_fail_nothing(sim):
-    code, out, _ = sim(bug="refuses", keys="unexplained: fail, allow: [write]")
+def test_handlers_that_always_raise_are_listed_also_if_that_is_allowed(sim):
+    code, out, _ = sim(bug="refuses", keys="allow: [write, ping]")
 
     *_, head, first, second = out.splitlines()
     assert (code, head) == (0, "handlers that always raised an exception: 2")
@@ -322,39 +339,40 @@ def test_a_shipped_invariant_declares_its_class():
     assert undeclared == []
 
 
-@pytest.mark.parametrize(("keys", "code"), [("strict: true", 0), ("unexplained: fail", 3)])
-def test_an_assert_of_an_invariant_counts_in_a_short_run(sim, tmp_path, keys, code):
-    found, [row] = rows(sim, keys=f"{keys}, judges: [FILE:asserting]", faults="")
+def test_an_assert_of_an_invariant_counts_in_a_short_run(sim, tmp_path):
+    found, [row] = rows(sim, keys="judges: [FILE:asserting]", faults="")
 
     [trouble] = row["unexplained"]
-    assert (found, trouble["allow"][0], trouble["detail"]) == (code, "AssertionError", "in a short run")
+    assert (found, trouble["allow"][0], trouble["detail"]) == (3, "AssertionError", "in a short run")
     assert trouble["short_run"] > 0
     [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
     assert sim(str(bundle))[0] == 3
 
 
-def test_an_exception_of_a_short_run_is_reported_and_the_seed_keeps_its_runs(sim, tmp_path):
-    _, [allowed] = rows(sim, bug="late", keys="allow: [OverflowError]", faults="")
+def test_an_exception_of_a_short_run_fails_the_seed_and_has_a_bundle(sim, tmp_path):
     code, [row] = rows(sim, bug="late", faults="")
 
-    [trouble] = row.pop("unexplained")
-    assert (code, trouble["short_run"] > 0, allowed.pop("unexplained")) == (0, True, [])
-    assert row == allowed
+    [trouble] = row["unexplained"]
+    assert (code, trouble["short_run"] > 0) == (3, True)
     [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
     assert sim(str(bundle))[0] == 3
-    assert rows(sim, bug="late", keys="unexplained: fail", faults="")[0] == 3
+    assert rows(sim, bug="late", keys="allow: [OverflowError]", faults="")[0] == 0
 
 
-def test_variables_outside_of_actors_get_one_notice_that_fails_nothing(sim):
-    code, _, errors = sim("t.yaml", "--seeds", "1..2", bug="variables", keys="unexplained: fail, allow: [totals]")
+def test_a_variable_that_a_node_changes_and_that_outlives_a_kill_is_a_trouble(sim, tmp_path):
+    code, [row] = rows(sim, bug="variables", keys="allow: [totals]")
 
-    [notice] = [line for line in errors.splitlines() if "state outside of actors" in line]
-    assert code == 0
-    assert [name for name in ("CACHE in", "TOUCHY in", "totals", "CONSTANT") if name in notice] == [
-        "CACHE in",
-        "TOUCHY in",
-    ]
-    assert "has allowed nothing" not in errors
+    assert (code, [each["allow"][0] for each in row["unexplained"]]) == (3, ["CACHE", "TOUCHY"])
+    [bundle] = tmp_path.glob(".zactor/t/sim/*.json")
+    assert sim(str(bundle))[0] == 3
+    code, _, errors = sim(bug="variables", keys="allow: [totals, CACHE, TOUCHY]")
+    assert (code, "has allowed nothing" in errors) == (0, False)
+
+
+def test_a_variable_is_no_trouble_in_a_run_without_a_kill(sim):
+    assert (
+        sim(bug="variables", faults=FAULTS.replace("do: kill, node: parser", "do: cut, between: [parser, '*']"))[0] == 0
+    )
 
 
 def test_a_trial_without_any_judge_gets_a_notice(sim):

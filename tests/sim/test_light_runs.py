@@ -213,13 +213,15 @@ def written(tmp_path_factory):
     return write
 
 
-def light_runs(topology, count, *, starts_calmly=False):
+def calmed(topology):
+    return replace(topology, sim=replace(topology.sim, strict=False))
+
+
+def light_runs(topology, count):
     """Return light runs, each with its log events."""
-    runs = LightRuns(topology, runner.plan_of(topology, 1))
+    runs = LightRuns(topology, runner.plan_of(topology, 1), 1500)
     logs = [[] for _ in range(count)]
-    return [
-        (runs.run(number, starts_calmly=starts_calmly, listen=log.append), log) for number, log in enumerate(logs, 1)
-    ]
+    return [(runs.run(number, listen=log.append), log) for number, log in enumerate(logs, 1)]
 
 
 def seen_by_actors(log, until_ns):
@@ -316,7 +318,7 @@ def test_only_a_protocol_with_changes_gets_mostly_splits(protocol, has_changes, 
 
 @pytest.mark.extra
 def test_a_calm_start_has_all_clients_and_no_fault(written):
-    plans = [short.plan for short, _ in light_runs(load(written()), 12, starts_calmly=True)]
+    plans = [short.plan for short, _ in light_runs(calmed(load(written())), 12)]
 
     assert {(len(plan.clients) >= 3, bool(plan.joins_ns)) for plan in plans} == {(True, False)}
     assert min(fault.at_ns for plan in plans for fault in plan.faults) >= 500_000_000
@@ -326,7 +328,7 @@ def test_a_calm_start_has_all_clients_and_no_fault(written):
 def test_a_busy_calm_start_leaves_events_for_the_faults(written):
     topology = load(written("Mirror", "workload: ./light_kinds.py:Setter, settings: {rest_s: 0}"))
 
-    runs = light_runs(topology, 6, starts_calmly=True)
+    runs = light_runs(calmed(topology), 6)
 
     assert min(short.result.simulated_s for short, _ in runs) > 0.6
 

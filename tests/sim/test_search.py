@@ -7,9 +7,9 @@ from collections import Counter
 
 import pytest
 from msgspec.structs import replace
-from zactor.sim.search.set_up import has_set_up
 
 from tests.protocols.bugs import CORRECT, Case
+from zactor.account.troubles import Trouble
 from zactor.cli.campaigns.summary import summary
 from zactor.cli.main import run as zactor
 from zactor.errors import UserError
@@ -111,13 +111,6 @@ class Resetter(Adder):
         await super().run()
 
 
-class Sleeper(Adder):
-    async def run(self) -> None:
-        self.watch(self.total)
-        await self.sleep(0.4)
-        await super().run()
-
-
 class Depositor(Adder):
     async def run(self) -> None:
         assert await self.add(), "the first deposit has failed"
@@ -184,10 +177,6 @@ class Once(Adder):
 class GivesUp(Adder):
     async def run(self) -> None:
         self.unknown(self.invoke("add", 1), "it has not even tried")
-
-
-def many(operations) -> Verdict | None:
-    return None if len(operations) >= 200 else Verdict("violation", "too few operations")
 
 
 def opened(operations) -> Verdict | None:
@@ -290,10 +279,10 @@ def test_a_seed_keeps_the_result_of_its_long_run_and_to_its_budget(trial):
     long_run = runner.run(topology, runner.plan_of(topology, 1))
 
     usual = outcome_of(topology).result
-    runs = LightRuns(topology, runner.plan_of(topology, 1))
-    spent = sum(runs.run(number, starts_calmly=False).cost for number in range(1, usual.short_runs))
+    runs = LightRuns(topology, runner.plan_of(topology, 1), 10_000)
+    spent = sum(runs.run(number).cost for number in range(1, usual.short_runs))
 
-    assert replace(usual, short_runs=0) == long_run
+    assert replace(usual, short_runs=0).public() == long_run.public()
     assert 0 < spent < long_run.events
     assert outcome_of(topology, depth=3).result.short_runs > usual.short_runs
 
@@ -354,40 +343,41 @@ LIGHT_OR_NOT = pytest.mark.parametrize("paths", ["", PATHS], ids=bool)
     ("workload", "judge"),
     [
         ("Depositor", ""),
-        ("Adder", "many"),
         ("Opener", "opened"),
         ("Opener", "together"),
         ("Opener", "is_open"),
         ("Registrar", "opened"),
     ],
 )
-def test_a_check_that_counts_on_a_long_run_gets_a_warning_and_raises_no_alarm(trial, workload, judge, paths):
-    topology = trial(workload, judge and f"./totals.py:{judge}", NO_CRASHES + paths)
+def test_a_check_that_counts_on_a_calm_start_passes_with_strict_false(trial, workload, judge, paths):
+    topology = trial(workload, judge and f"./totals.py:{judge}", f"strict: false, {NO_CRASHES}{paths}")
 
     outcome = outcome_of(topology, depth=6)
 
     assert (outcome.result.verdict, bool(outcome.lack)) == ("ok", bool(paths))
-    [doubt] = outcome.doubts
-    assert runner.run(topology, doubt.plan).because == doubt.result.because
 
 
 @pytest.mark.extra
-@pytest.mark.parametrize("written", [{"workload": "Careless"}, {"judges": "./totals.py:answered"}], ids=str)
-def test_an_uncaught_failure_or_a_history_without_its_end_gets_no_warning(trial, written):
-    outcome = outcome_of(trial(**written), depth=5)
+def test_a_failure_that_a_client_has_not_caught_fails_its_seed(trial):
+    assert outcome_of(trial("Careless"), depth=5).result.rule == "mistake"
 
-    assert (outcome.result.verdict, outcome.doubts, outcome.lack) == ("ok", (), "")
+
+@pytest.mark.extra
+def test_a_judge_that_needs_the_end_of_a_history_raises_no_alarm(trial):
+    outcome = outcome_of(trial(judges="./totals.py:answered"), depth=5)
+
+    assert (outcome.result.verdict, outcome.lack) == ("ok", "")
 
 
 @pytest.mark.extra
 @LIGHT_OR_NOT
-def test_a_users_judge_convicts_by_a_run_that_has_all_that_a_long_run_has(trial, paths):
-    topology = trial(judges="./totals.py:grows", sim=f"clients: 3{paths}")
+def test_a_users_judge_convicts_also_after_a_calm_start(trial, paths):
+    topology = trial(judges="./totals.py:grows", sim=f"clients: 3, strict: false{paths}")
     plan = replace(runner.plan_of(topology, 1), faults=())
 
     found = search(topology, plan, runner.run(topology, plan), 20)
 
-    assert (found.result.verdict, found.plan.joins_ns, found.plan.for_ns) == ("violation", {}, plan.for_ns)
+    assert (found.result.verdict, found.plan.joins_ns) == ("violation", {})
     assert min(fault.at_ns for fault in found.plan.faults) >= 500_000_000
 
 
@@ -398,12 +388,12 @@ def test_a_users_judge_convicts_a_bug_that_needs_a_fault_in_the_first_moments(tr
 
     found = search(topology, plan, runner.run(topology, plan), 60)
 
-    assert (found.result.rule, found.doubts, found.plan.for_ns) == ("./totals.py:grows", (), plan.for_ns)
+    assert found.result.rule == "./totals.py:grows"
     assert min(fault.at_ns for fault in found.plan.faults if not fault.others) < 500_000_000
 
 
 @pytest.mark.extra
-def test_clients_that_set_something_up_begin_together_and_without_faults(trial, monkeypatch):
+def test_with_strict_false_the_clients_of_a_storm_begin_together_and_without_faults(trial, monkeypatch):
     runs = []
 
     def noted(*values, **options):
@@ -412,17 +402,11 @@ def test_clients_that_set_something_up_begin_together_and_without_faults(trial, 
 
     monkeypatch.setattr("zactor.sim.search.seed.run_short", noted)
 
-    outcome_of(trial("Resetter", sim=NO_CRASHES + ", paths: [{between: [total, other], delay: 1ms}]"), depth=12)
+    outcome_of(trial("Resetter", sim=f"strict: false, {NO_CRASHES}{PATHS}"), depth=12)
 
     assert {(short.result.verdict, bool(short.plan.joins_ns)) for short in runs} == {("idle", False)}
     assert min(fault.at_ns for short in runs for fault in short.plan.faults) >= 300_000_000
     assert "slow" in {fault.do for short in runs for fault in short.plan.faults}
-
-
-def test_a_client_whose_first_message_is_an_operation_sets_nothing_up(trial):
-    topology = trial("Sleeper")
-
-    assert not has_set_up(topology, runner.plan_of(topology, 1))
 
 
 @pytest.mark.extra
@@ -435,22 +419,24 @@ def test_a_client_that_complains_of_a_later_fault_is_heard(trial):
     assert (result.rule, result.short_run > 0) == ("answer", True)
 
 
+def raising(actor, kind, place):
+    if actor[0] == "@":
+        because = f"{actor}: {kind}: 7 (in handler Work(), /a/{place})"
+        return runner.SeedResult(seed=1, verdict="violation", rule="mistake", because=because)
+    trouble = Trouble(sort="exception", kind=f"{kind} in add()", what="", allow=(kind,), actor=actor, place=place)
+    return runner.SeedResult(seed=1, verdict="violation", rule="unexplained", unexplained=(trouble,))
+
+
+@pytest.mark.parametrize("actor", ["total", "@client-0"])
 @pytest.mark.parametrize(
-    ("without_faults", "is_same"),
-    [
-        ("@client-0: KeyError: 7 (in handler Add(n=1), /a/totals.py:22)", False),
-        ("total: TypeError: 7 (in handler Add(n=1), /a/totals.py:22)", False),
-        ("total: KeyError: 7 (in handler Add(n=1), /a/totals.py:24)", False),
-        ("total: KeyError: 7 (in handler Add(n=1), /a/other.py:22)", False),
-        ("total/1: KeyError: 8 (in handler Add(n=2), /a/totals.py:22)", True),
-    ],
+    ("kind", "place", "is_same"),
+    [("TypeError", "totals.py:22", False), ("KeyError", "totals.py:24", False), ("KeyError", "totals.py:22", True)],
 )
-def test_shrinking_does_not_trade_an_exception_for_another(trial, monkeypatch, without_faults, is_same):
+def test_shrinking_does_not_trade_an_exception_for_another(trial, monkeypatch, actor, kind, place, is_same):
     topology = trial()
     plan = runner.plan_of(topology, 1)
-    because = "total: KeyError: 7 (in handler Add(n=1), /a/totals.py:22)"
-    first = runner.SeedResult(seed=1, verdict="violation", rule="mistake", because=because)
-    other = replace(first, because=without_faults)
+    first = raising(actor, "KeyError", "totals.py:22")
+    other = raising(f"{actor}1", kind, place)
     monkeypatch.setattr("zactor.sim.shrink.run", lambda _topology, tried, *_, **__: first if tried.faults else other)
 
     found = shrink(topology, plan, first)
@@ -458,11 +444,12 @@ def test_shrinking_does_not_trade_an_exception_for_another(trial, monkeypatch, w
     assert (len(found.plan.faults), found.result) == ((0, other) if is_same else (1, first))
 
 
-def test_a_judge_that_raises_in_a_short_run_gets_a_warning(trial):
-    outcome = outcome_of(trial(judges="./totals.py:fragile"), depth=4)
+def test_a_judge_that_raises_in_a_short_run_fails_the_seed_unless_that_is_allowed(trial):
+    failed = outcome_of(trial(judges="./totals.py:fragile"), depth=4)
+    allowed = outcome_of(trial(judges="./totals.py:fragile", sim=f"{NO_CRASHES}, allow: [fragile()]"), depth=4)
 
-    assert outcome.result.verdict == "ok"
-    assert "seed 1 skips its remaining short runs after an error in short run" in outcome.warning
+    assert (failed.result.rule, allowed.result.verdict) == ("unexplained", "ok")
+    assert "seed 1 skips its remaining short runs after an error in short run" in allowed.warning
 
 
 def test_a_protocol_that_decides_once_counts_by_all_its_runs(trial):

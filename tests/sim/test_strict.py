@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import json
-from functools import partial
-
 import pytest
 from msgspec.structs import replace
-from zactor.sim.search.rule import counting_run
 
 from zactor.cli.main import run as zactor
 from zactor.errors import UserError
@@ -107,30 +103,9 @@ class Guest(Workload):
             await self.sleep(0.5)
 
 
-class Counting(Door):
-    count: int = 0
-
-    async def open(self, number: int) -> None:
-        self.count += 1
-        assert number >= 0 or self.count > 50
-
-
-class Inspector(Guest):
-    async def run(self) -> None:
-        await self.ask(self.doors[0], Knock(number=-1))
-
-
-class InspectedGuest(Guest):
-    last_client = "./doors.py:Inspector"
-
-
 def first_knocks_succeed(operations) -> Verdict | None:
     is_lost = any(each.call.arguments == (0,) and each.outcome != "ok" for each in operations)
     return Verdict("violation", "a first knock failed") if is_lost else None
-
-
-def is_busy(operations) -> Verdict | None:
-    return Verdict("violation", "few have knocked") if len(operations) < 200 else None
 '''
 
 
@@ -158,23 +133,22 @@ def searched(file, seed=1, events=4000):
 
 
 @pytest.mark.parametrize(
-    ("node", "sim", "seed", "events", "rule"),
+    ("node", "sim", "seed", "events", "rule", "calm_rule"),
     [
-        ("Door", "judges: [./doors.py:first_knocks_succeed]", 1, 1500, "./doors.py:first_knocks_succeed"),
-        ("Impatient", "without: [partition]", 3, 1, "mistake"),
+        ("Door", "judges: [./doors.py:first_knocks_succeed]", 1, 1500, "./doors.py:first_knocks_succeed", ""),
+        ("Impatient", "without: [partition]", 3, 1, "unexplained", "unexplained"),
     ],
     ids=["an early fault", "a long fault"],
 )
-def test_a_failure_counts_in_a_strict_trial_and_is_a_warning_in_another(written, node, sim, seed, events, rule):
-    lenient = searched(written(node, sim), seed, events).result
-    strict = searched(written(node, f"{sim}, strict: true"), seed, events).result
+def test_each_failure_counts_and_strict_false_only_calms_the_start(written, node, sim, seed, events, rule, calm_rule):
+    strict = searched(written(node, sim), seed, events).result
+    calm = searched(written(node, f"{sim}, strict: false"), seed, events).result
 
-    assert (lenient.rule, [(each.rule, each.key) for each in lenient.warnings]) == ("", [(rule, "strict")])
-    assert (strict.verdict, strict.rule, strict.warnings) == ("violation", rule, ())
+    assert (strict.verdict, strict.rule, calm.rule) == ("violation", rule, calm_rule)
 
 
-def test_a_short_run_that_is_stuck_fails_a_strict_trial_and_its_plan_repeats_that(written):
-    file = written("Jamming", "strict: true")
+def test_a_short_run_that_is_stuck_fails_its_seed_and_its_plan_repeats_that(written):
+    file = written("Jamming", "")
 
     plan, result, *_ = searched(file, events=100_000)
 
@@ -182,16 +156,13 @@ def test_a_short_run_that_is_stuck_fails_a_strict_trial_and_its_plan_repeats_tha
     assert runner.run(load(file), plan).trace == result.trace
 
 
-def test_a_warning_stands_in_the_json_of_its_seed_and_in_the_last_line(written, tmp_path, capsys):
-    words = ["sim", str(written("Impatient", "without: [partition]")), "--seed", "3", "--dir", str(tmp_path)]
+def test_a_check_that_fails_after_early_faults_gets_the_key_that_calms_the_start(written, tmp_path, capsys):
+    file = written("Door", "judges: [./doors.py:first_knocks_succeed]")
 
-    code = zactor(words)
-    last = capsys.readouterr().out.splitlines()[-1]
-    zactor([*words, "--json"])
-    [warning] = json.loads(capsys.readouterr().out)["warnings"]
+    code = zactor(["sim", str(file), "--seeds", "1..3", "--record", "off", "--dir", str(tmp_path)])
 
-    assert (code, last) == (0, "warning: seed 3 broke mistake, which counts only with `strict: true` under `sim`")
-    assert "nobody has come for long" in warning["because"]
+    assert code == 3
+    assert "if your check relies on a calm start, write `strict: false`" in capsys.readouterr().err
 
 
 def test_an_outage_follows_for_and_keeps_to_spare_and_without(written):
@@ -210,37 +181,19 @@ READINGS = ("now_ns() // 1000", "wall_ns() / 1e9", "clock.raw_ns()", "clock.time
 
 @pytest.mark.parametrize("settings", ["{}", "{reads: true}", *(f"{{reading: 'self.{each}'}}" for each in READINGS)])
 def test_an_actor_may_rely_on_the_time_that_its_disk_takes(written, settings):
-    outcome = searched(written(f"Timing, settings: {settings}", "strict: true, without: [step]"), events=500)
+    outcome = searched(written(f"Timing, settings: {settings}", "without: [step]"), events=500)
 
     assert (outcome.result.rule, outcome.lack) == ("", "an actor needs time to pass between two of its turns")
 
 
 @pytest.mark.parametrize("test", ["self.now_ns() >= second_ns + 10**8", "self.now_ns() <= first_ns + 10**8"])
 def test_a_failure_at_an_exact_deadline_counts(written, test):
-    topology = load(written(f"Punctual, settings: {{test: '{test}'}}", "strict: true"))
+    topology = load(written(f"Punctual, settings: {{test: '{test}'}}", ""))
     passed = runner.SeedResult(seed=1, verdict="ok", events=500, operations=1000)
 
     outcome = search(topology, runner.plan_of(topology, 1), passed)
 
-    assert (outcome.result.rule, outcome.lack) == ("mistake", "")
-
-
-def test_a_judge_may_rely_on_the_operations_of_a_long_run(written):
-    topology = load(written("Door", "judges: [./doors.py:is_busy]"))
-    plan = replace(runner.plan_of(topology, 1), faults=(), clients=(0, 1))
-    result = runner.run(topology, plan)
-
-    assert result.verdict == "violation"
-    assert counting_run(topology, (plan, result), partial(runner.run, topology)) is None
-
-
-def test_a_request_of_the_last_client_may_rely_on_the_operations_of_a_long_run(written):
-    topology = load(written("Counting", "", "InspectedGuest"))
-    plan = replace(runner.plan_of(topology, 1), faults=(), clients=(0, 1), for_ns=SECOND_NS)
-    result = runner.run(topology, plan)
-
-    assert result.because.startswith("door: AssertionError")
-    assert counting_run(topology, (plan, result), partial(runner.run, topology)) is None
+    assert (outcome.result.rule, outcome.lack) == ("unexplained", "")
 
 
 def crashes(file, *faults):

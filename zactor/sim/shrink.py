@@ -111,7 +111,7 @@ class _Shrinker:
         found = self._run_lightly(plan, before.simulated_s) if self._run_lightly else before
         if is_same_failure(found, before):
             found = run(self._topology, plan, limit_s=before.simulated_s)
-        is_same = is_same_failure(found, before)
+        is_same = is_same_failure(found, before) and _place_of(found) == _place_of(before)
         is_small = found.events <= self._first.events and found.operations <= self._first.operations
         is_accepted = is_same and is_small and found.simulated_s <= before.simulated_s
         runs = self.best.runs + 1
@@ -201,15 +201,17 @@ class _Shrinker:
 
 
 def is_same_failure(first: SeedResult, second: SeedResult) -> bool:
-    """Return whether two runs break the same rule. All troubles share one rule, so their kinds must agree, too.
-
-    Else a rare `assert` would give way to a common one.
-    """
+    """Return whether two runs break the same rule. All troubles share one rule, so their kinds must agree, too."""
     if (first.verdict, first.rule) != (second.verdict, second.rule):
         return False
     if first.rule == UNEXPLAINED:
         return [each.kind for each in first.unexplained[:1]] == [each.kind for each in second.unexplained[:1]]
     return first.rule != "mistake" or sort_of_mistake(first.because) == sort_of_mistake(second.because)
+
+
+def _place_of(result: SeedResult) -> str:
+    """Return the line of a run's first trouble. Without it, a rare `assert` would give way to a common one."""
+    return result.unexplained[0].place if result.rule == UNEXPLAINED else ""
 
 
 def _cut(span_ns: int, percent: int) -> int:

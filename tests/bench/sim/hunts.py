@@ -30,7 +30,7 @@ ROUND_SEEDS = 100_000
 LOOK_S = 0.1
 """Real seconds between two readings of the CPU time. One seed may be a long search."""
 
-NO_FINDS = ("mistake", "kernel", "escape")
+NO_FINDS = ("mistake", "unexplained", "kernel", "escape")
 """A violation of these rules shows an exception, or a fault of zactor, and not the planted bug."""
 
 
