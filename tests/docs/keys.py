@@ -203,8 +203,8 @@ KEYS: dict[str, dict[str, Key]] = {
             "requests](simulation-rules.md#converge-without-further-requests).",
         ),
         "strict": Key(
-            "strict: true",
-            "Your checks [hold in any run](simulation-rules.md#strict-trials), so each failure of a short run counts.",
+            "strict: false",
+            "With `false`, each run has a [calm start](simulation-rules.md#what-your-workload-may-assume).",
         ),
         "libraries": Key(
             "libraries: [kademlia]",
@@ -217,9 +217,9 @@ KEYS: dict[str, dict[str, Key]] = {
             "path begins in the folder of the topology.",
         ),
         "unexplained": Key(
-            "unexplained: fail",
-            "Whether an [unexplained trouble](simulation-rules.md#unexplained-troubles) fails its seed, or is only "
-            "reported.",
+            "unexplained: report",
+            "With `report`, an [unexplained trouble](simulation-rules.md#unexplained-troubles) fails its seed only if "
+            "it is an exception.",
         ),
         "allow": Key(
             "allow: [TimeoutError]",
