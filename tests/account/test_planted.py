@@ -31,7 +31,6 @@ def by_sim(cell, folder, capsys):
 
 
 def by_stage(cell, folder, monkeypatch):
-    monkeypatch.setattr(unexplained, "mode", "fail")
     try:
         with Simulated(1) as stage:
             stage.add_topology(cell.write(folder))

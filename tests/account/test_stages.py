@@ -1,11 +1,13 @@
-"""A stage keeps an account, which pytest shows in its summary or turns into a failure."""
+"""A stage keeps an account, whose troubles fail the test unless the test has seen them."""
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import os
 import pickle
 from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -86,10 +88,35 @@ class Oven(Actor):
 class Baker(Actor):
     oven: Ref[Oven]
 
+    @method
+    async def count(self) -> None:
+        with contextlib.suppress(Failure):
+            await anext(self.stream(self.oven, Oven.trays()))
 
-@pytest.fixture(autouse=True)
-def failing(monkeypatch):
-    monkeypatch.setattr(unexplained, "mode", "fail")
+    @method
+    async def order(self, hides: bool) -> None:
+        with contextlib.suppress(Failure if hides else KeyError):
+            await self.ask(self.oven, Oven.burn())
+
+    async def knead(self) -> None:
+        await self.sleep(1)
+
+    @method
+    def hurry(self) -> None:
+        self.knead()
+
+    @method
+    async def nap(self) -> None:
+        self.sleep(1)
+
+    @method
+    def drop(self) -> None:
+        type("Tin", (), {"__del__": lambda _: 1 / 0})()
+
+    @method
+    async def write(self, path: str) -> None:
+        await self.sleep(10)
+        Path(path).write_text("late")
 
 
 def troubles_of(world, act):
@@ -112,7 +139,7 @@ def troubles_of(world, act):
         (Oven.forget(), "oven made a Later, and neither kept nor answered it"),
         (Oven.weigh(), "oven gave an answer to weigh that cannot reach the asker"),
         (Oven.serve(), "oven gave an answer to serve that cannot reach the asker"),
-        (Oven.aside(), "oven raised ValueError"),
+        (Oven.aside(), "oven: ValueError"),
         (Stray(), "oven raised Burnt"),
     ],
     ids=lambda each: type(each).__name__,
@@ -124,8 +151,7 @@ def test_a_mistake_is_reported_although_nobody_awaits_its_ask(world, message, ex
 @worlds
 def test_a_wrong_item_of_a_stream_is_reported_although_its_reader_catches_the_failure(world):
     def read(stage):
-        with pytest.raises(Failure):
-            list(stage.stream("oven", Oven.trays()))
+        stage.ask(stage.add("baker", Baker, oven="oven"), Baker.count())
 
     assert "oven gave an answer to trays that cannot reach the asker" in troubles_of(world, read)
 
@@ -158,15 +184,48 @@ def test_to_give_up_a_kept_later_is_no_mistake(world):
 
 
 @worlds
-def test_an_exception_that_the_test_has_got_counts_unless_it_is_allowed(world):
+@pytest.mark.parametrize(("node", "message"), [("oven", Oven.burn()), ("baker", Baker.order(hides=False))], ids=str)
+def test_an_exception_that_has_reached_the_test_fails_nothing(world, node, message):
     def ask(stage):
+        stage.add("baker", Baker, oven="oven")
         with pytest.raises(ActorFailed):
-            stage.ask("oven", Oven.burn())
+            stage.ask(node, message)
+
+    assert troubles_of(world, ask) == ""
+
+
+@worlds
+def test_an_exception_that_an_actor_hides_counts_unless_it_is_allowed_or_fetched(world):
+    def ask(stage):
+        stage.ask(stage.add("baker", Baker, oven="oven"), Baker.order(hides=True))
 
     assert "call allow_failures(Burnt) of the stage" in troubles_of(world, ask)
     assert troubles_of(world, lambda stage: (ask(stage), stage.allow_failures(Burnt))) == ""
+    assert troubles_of(world, lambda stage: (ask(stage), stage.logged("handler_failed"))) == ""
+    assert troubles_of(world, lambda stage: (stage.logged("handler_failed"), ask(stage))) != ""
     assert troubles_of(world, lambda stage: (stage.allow_failures(Burnt, "baker"), ask(stage))) != ""
     assert troubles_of(world, lambda stage: (stage.allow_failures(KeyError), ask(stage))) != ""
+
+
+@worlds
+@pytest.mark.parametrize(
+    ("message", "expected"),
+    [
+        (Baker.hurry(), "baker never awaited its call of Baker.knead()"),
+        (Baker.nap(), "baker never awaited its call of self.sleep()"),
+        (Baker.drop(), "baker raised ZeroDivisionError"),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_a_mistake_that_python_only_prints_is_a_trouble(world, message, expected):
+    assert expected in troubles_of(world, lambda stage: stage.ask(stage.add("baker", Baker, oven="oven"), message))
+
+
+def test_a_handler_that_goes_on_after_its_test_writes_no_file(tmp_path):
+    def begin(stage):
+        stage.tell(stage.add("baker", Baker, oven="oven"), Baker.write(path=str(tmp_path / "late")))
+
+    assert (troubles_of(in_virtual_time, begin), list(tmp_path.iterdir())) == ("", [])
 
 
 @worlds
@@ -325,34 +384,42 @@ def test_two(simulated):
 def test_slow(virtual):
     virtual.tell(virtual.add("oven", Oven), Oven.wait())
     virtual.settle()
+
+def test_lost(virtual):
+    virtual.tell("nobody", Oven.burn())
+    virtual.settle()
 """
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("more", [(), ("-o", "zactor_strict=true", "-W", "error")])
-def test_by_default_the_summary_has_each_kind_once_and_all_tests_pass(pytester, more):
+@pytest.mark.parametrize("more", [(), ("-W", "error")])
+def test_by_default_each_trouble_fails_its_test(pytester, more):
     pytester.makepyfile(test_ovens=PROJECT)
 
-    result = pytester.runpytest(*more)
+    pytester.runpytest(*more).assert_outcomes(passed=1, failed=3, warnings=0)
 
-    result.assert_outcomes(passed=3, warnings=0)
+
+@pytest.mark.costly
+def test_the_setting_report_spares_no_exception_and_lists_the_rest(pytester):
+    pytester.makepyfile(test_ovens=PROJECT)
+
+    result = pytester.runpytest("-o", "zactor_unexplained=report", "-o", "zactor_strict=false")
+
+    result.assert_outcomes(passed=2, failed=2)
     result.stdout.fnmatch_lines(
         [
             "*zactor: unexplained*",
-            "test_ovens.py::test_one and 1 other test",
-            "  unexplained: oven raised OverflowError at * in Oven.burn() (test_ovens.py:6): too hot",
-            "    if that is meant, call allow_failures(OverflowError) of the stage",
-            "test_ovens.py::test_slow",
-            "  unexplained: the test has ended while oven keeps its mailbox shut in Oven.wait()*",
-            "2 unexplained; with the setting `zactor_unexplained = fail`, such a test fails",
+            "test_ovens.py::test_lost",
+            "  unexplained: burn from @test to nobody became a dead letter*",
+            "    if that is meant, call allow_failures('burn') of the stage",
+            "1 unexplained; without `zactor_unexplained = report`, such a test fails",
         ]
     )
 
 
 @pytest.mark.costly
-def test_the_setting_fails_tests_or_hides_the_summary_and_refuses_other_words(pytester):
+def test_the_setting_ignore_hides_the_summary_and_other_words_are_refused(pytester):
     pytester.makepyfile(test_ovens=PROJECT)
 
-    pytester.runpytest("-o", "zactor_unexplained=fail").assert_outcomes(passed=1, failed=2)
     pytester.runpytest("-o", "zactor_unexplained=ignore").stdout.no_fnmatch_line("*OverflowError*")
     pytester.runpytest("-o", "zactor_unexplained=true").stderr.fnmatch_lines(["*must be report, fail or ignore*"])

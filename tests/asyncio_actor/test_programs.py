@@ -312,7 +312,6 @@ def test_an_error_in_a_local_variable_counts_unless_it_is_read_later(is_read, mo
 
         asyncio.get_running_loop().create_task(background())
 
-    monkeypatch.setattr(unexplained, "mode", "fail")
     outcome = contextlib.nullcontext() if is_read else pytest.raises(AssertionError, match="a raised LookupError")
     with outcome, Simulated(1) as stage:
         stage.add("a", Host)

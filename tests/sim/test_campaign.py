@@ -43,7 +43,7 @@ def test_what_never_happened_is_named() -> None:
 def test_a_large_campaign_fails_without_it(count: int, full: int, code: int, tmp_path: Path) -> None:
     campaign = Campaign(stage.topology(), tmp_path, smaller=False, record=None, as_json=True)
     for result in results(count, full=full):
-        campaign.add(result)
+        campaign.add_report(SeedReport(runner.plan_of(topology, result.seed), result))
 
     assert campaign.end() == code
 

@@ -66,7 +66,6 @@ def test_errors_have_their_statuses(stage: Stage) -> None:
     ],
 )
 def test_an_exception_of_the_app_is_in_the_account(path: str, expected: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(unexplained, "mode", "fail")
 
     with pytest.raises(AssertionError, match=expected) if expected else contextlib.nullcontext(), Simulated(1) as stage:
         stage.add_topology(TOPOLOGY)
@@ -113,7 +112,6 @@ def test_a_route_waits_in_virtual_time_and_so_does_the_timeout_of_httpx(stage: S
 def test_a_forgotten_task_is_logged_by_asyncio_and_is_in_the_account(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(unexplained, "mode", "fail")
 
     with pytest.raises(AssertionError, match="web raised LookupError"), Simulated(1) as stage:  # noqa: PT012
         stage.add_topology(TOPOLOGY)

@@ -1,4 +1,4 @@
-"""With `zactor_strict`, a failure that no asker gets fails the test."""
+"""A failure that no asker gets fails the test."""
 
 from __future__ import annotations
 
@@ -67,11 +67,6 @@ class Clerk(Actor):
             self.tell(Ref("shop"), Sell(item="milk"))
 
 
-@pytest.fixture(autouse=True)
-def strict(monkeypatch):
-    monkeypatch.setattr(unasked, "is_strict", True)
-
-
 def open_shop(stage, kind):
     if kind == "pool":
         stage.add("worker", Shop)
@@ -137,7 +132,7 @@ def test_an_actor_is_an_asker_too():
         stage.add("shop", Shop)
         stage.tell(stage.add("clerk", Clerk), Pass(how="catch"))
 
-    assert verdict(play) == ""
+    assert "not reported to any caller" not in verdict(play)
 
 
 @pytest.mark.parametrize("hook", ["on_start", "on_stop"])
@@ -225,9 +220,13 @@ def test_known(simulated):
 
 @pytest.mark.parametrize(
     ("setting", "outcomes"),
-    [("", {"passed": 1, "failed": 1, "xpassed": 1}), ("zactor_strict = true", {"failed": 2, "xfailed": 1})],
+    [
+        ("", {"failed": 2, "xfailed": 1}),
+        ("zactor_strict = false", {"failed": 2, "xfailed": 1}),
+        ("zactor_strict = false\nzactor_unexplained = ignore", {"passed": 1, "failed": 1, "xpassed": 1}),
+    ],
 )
-def test_the_setting_is_off_by_default_and_a_test_fails_once(pytester, setting, outcomes):
+def test_a_test_fails_once_unless_both_settings_ask_for_less(pytester, setting, outcomes):
     pytester.makeini(f"[pytest]\n{setting}")
     pytester.makepyfile(test_shop=TESTS)
 

@@ -1,6 +1,6 @@
 """Lets a shipped actor report the bug of a plugin that it calls, such as a state machine or a balancer's policy.
 
-The actor catches such an exception, so the kernel never sees it. Pure code uses this file, so it imports no kernel.
+The actor catches such an exception, so the kernel never sees it. Pure code uses this file, so it loads no kernel.
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ if TYPE_CHECKING:
 
 def note_bug(actor: Actor, where: str, error: BaseException) -> None:
     """Tell the witness of the actor's process, if any, that the plugin's method `where` has raised an exception."""
+    from zactor.kernel.user_code import report_raised  # an actor that runs has a kernel
+
     cell = actor._cell
-    if cell.witness is not None:
-        cell.witness.raised(cell.name, where, error)
+    report_raised(cell.witness, cell.name, where, error)
 
 
 def note_mistake(actor: Actor, event: str, detail: str) -> None:

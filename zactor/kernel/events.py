@@ -16,6 +16,7 @@ from zactor.context import EventWithArguments, with_traceback
 from zactor.errors import class_path
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tap import digest_of
+from zactor.kernel.user_code import report_raised
 from zactor.message import SEQUENCE_BITS, format_id
 from zactor.tracing.current import outgoing
 from zactor.tracing.w3c import log_fields
@@ -128,7 +129,7 @@ def log(
     if raised is not None and kernel.hooks.witness is not None:
         actor = f"{cell.name.partition('/')[0]}:{fields['key']}" if cell.sharding and fields.get("key") else cell.name
         text = fields["error"].partition(f"{type(raised).__name__}: ")[2] if event == "handler_failed" else ""
-        kernel.hooks.witness.raised(actor, fields.get("where") or event.removesuffix("_failed"), raised, text)
+        report_raised(kernel.hooks.witness, actor, fields.get("where") or event.removesuffix("_failed"), raised, text)
     if raised is not None and event == "handler_failed" and kernel.hooks.can_be_killed:  # only live logs have it
         fields = fields | {ERROR_CLASS: class_path(type(raised))}
     if is_own and (not isinstance(event, str) or event in OWN_EVENTS):  # the log has the value of an enum as a text

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from zactor.errors import is_own_module
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.envelopes import shown_name
+from zactor.kernel.user_code import user_code
 from zactor.message import Opaque, format_id
 from zactor.tracing import failures
 from zactor.tracing.current import bindings, make_current
@@ -167,12 +168,12 @@ def report_failure(
     """Give a failure to the logger `zactor.failures`, if `wants_failures`."""
     if not wants_failures(cell):
         return
-    try:
+    with user_code(cell, "a log handler") as call:
         failures.write_record(
             failure, what, error, {"node": place_of(cell)["zactor.node"], "actor": cell.name, **fields}, trace
         )
-    except Exception as problem:  # a filter or a handler of the user
-        cell.kernel.world.log("warning", cell.name, "failure_not_reported", {"because": repr(problem)})
+    if call.error is not None:
+        cell.kernel.world.log("warning", cell.name, "failure_not_reported", {"because": repr(call.error)})
 
 
 def wants_failures(cell: Cell) -> bool:

@@ -21,8 +21,8 @@ import msgspec
 
 import zactor.live.disk
 import zactor.live.ports  # noqa: F401 - `world.py` takes these when it needs them; here all forks share them
+from zactor.account.dropped import watching_dropped
 from zactor.account.files import AccountFile
-from zactor.account.unawaited import watching_awaits
 from zactor.account.witness import KernelWitness
 from zactor.actor import Actor
 from zactor.errors import UserError
@@ -136,7 +136,7 @@ class NodeProcess:
         if self._account is not None:
             self.world.hooks.witness = KernelWitness(self._account.note, time.monotonic)
             self._accounting.callback(self._account.close)
-            self._accounting.enter_context(watching_awaits())
+            self._accounting.enter_context(watching_dropped())
         telemetry.connect(self.world, self._export)
         self.world.hooks.loaded_code = partial(self._about_code, time.time_ns())
         if assignment.image:

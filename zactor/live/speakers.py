@@ -22,6 +22,7 @@ from zactor.debug import capture
 from zactor.debug.capture.listeners import Write, is_echo
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import StepOwner, stamps, step_owner
+from zactor.kernel.user_code import report_raised
 from zactor.live.logs import PRINTED, USER_MARK, Lines
 from zactor.tracing.current import entered, outgoing
 from zactor.tracing.w3c import log_fields
@@ -62,8 +63,7 @@ class Speaker(NamedTuple):
 
     def note_exception(self, where: str, error: BaseException) -> None:
         """Tell the witness of the process, if any, of an exception that has ended a thread or a callback."""
-        if (witness := self.world.hooks.witness) is not None:
-            witness.raised(self.node or self.world.kernel.process, where, error)
+        report_raised(self.world.hooks.witness, self.node or self.world.kernel.process, where, error)
 
     def _head(self, lines: Lines, level: str, event: str) -> dict[str, Any]:
         kernel = self.world.kernel

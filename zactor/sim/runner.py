@@ -23,10 +23,10 @@ from typing import Literal, Protocol
 
 import msgspec
 
+from zactor.account.dropped import watching_dropped
 from zactor.account.expectations import Expectations
 from zactor.account.stragglers import Straggler, holding_handlers, holding_trouble, still_there, stragglers_in
 from zactor.account.troubles import Trouble, detail_of
-from zactor.account.unawaited import watching_awaits
 from zactor.account.witness import KernelWitness, exception_trouble
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
@@ -439,7 +439,7 @@ class TrialRun:
         with effects_refused(self._classes.guard), closing(sim), clocks as self._escapes:
             return self._run(tally, ended)
 
-    @watching_awaits()
+    @watching_dropped()
     def _run(self, tally: Tally | None, ended: Callable[[Simulation], None] | None) -> SeedResult:
         try:
             self._course()

@@ -19,6 +19,7 @@ from zactor.clients.connection import RunConnection
 from zactor.errors import UserError
 from zactor.kernel.caller import Caller, watch_results
 from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.user_code import report_raised
 from zactor.live.book import Book, BookEntry
 from zactor.plugins.apart import within
 from zactor.testing.loop import END_S, LOOK_S, StageLoop
@@ -128,7 +129,7 @@ class StageClients:
     def note_failed_tasks(self) -> None:
         """Put the exceptions of the apps' callbacks and tasks in the account, unless somebody has got them."""
         for error in self.loop.unretrieved_errors() if self.apps else ():
-            self._stage._account.witness.raised(" or ".join(self.apps), "task", error)
+            report_raised(self._stage._account.witness, " or ".join(self.apps), "task", error)
 
     def close(self) -> None:
         """End all tasks, and the loop."""

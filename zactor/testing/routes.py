@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import httpx
 
 from zactor.kernel.formats.wire import GATEWAY, SHIELDED
+from zactor.kernel.user_code import report_raised
 from zactor.servers import sidecar
 from zactor.testing.loop import END_S
 
@@ -91,7 +92,7 @@ class StageApp(httpx.BaseTransport):
         """Write an event of the gateway. It logs an exception of the app as an error, while it handles it."""
         self._write(level, self._node, event, fields)
         if level == "error" and (error := sys.exception()) is not None:
-            self._stage._account.witness.raised(self._node, "app", error)
+            report_raised(self._stage._account.witness, self._node, "app", error)
 
     def _cancel(self) -> None:
         for task in (*self._requests, self._life):

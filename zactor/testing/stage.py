@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias, TypeVar
 
 import msgspec
 
+from zactor.account.dropped import watching_dropped
 from zactor.account.expectations import Expectations
 from zactor.account.stragglers import Straggler, still_there, stragglers_in
 from zactor.account.troubles import Trouble
-from zactor.account.unawaited import watching_awaits
 from zactor.actor import Actor, describe
 from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
@@ -858,9 +858,10 @@ class Stage(RunCalls):
         __tracebackhide__ = True
         is_first = not self.__has_ended
         self.__has_ended = True
-        if has_failed:
-            self._unasked.forget()
-        self._unasked.check()
+        failures = self._unasked.take_report()
+        if failures and not has_failed:
+            self._account.close(Expectations(), ())  # it has the same failures, and a test fails only once
+            raise AssertionError(failures)
         if unexplained.mode == "ignore":
             return
         expectations = Expectations()
@@ -912,7 +913,7 @@ class Stage(RunCalls):
     def __enter__(self) -> Self:
         self._guard = ExitStack()
         self._escapes = self._guard.enter_context(self.guard())
-        self._guard.enter_context(watching_awaits())
+        self._guard.enter_context(watching_dropped())
         capture.listen(self._libraries)
         return self
 

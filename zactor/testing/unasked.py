@@ -85,19 +85,14 @@ class UnaskedFailures:
         """Forget the failures of which this error or log event has told the test."""
         self._failures = [each for each in self._failures if not each.is_in(text)]
 
-    def forget(self) -> None:
-        """Forget the failures so far, since the test has failed or was skipped for another reason."""
-        self._failures = []
-
-    def check(self) -> None:
-        """Raise AssertionError for the failures since the last check, unless the setting `zactor_strict` is off."""
-        __tracebackhide__ = True
+    def take_report(self) -> str:
+        """Describe the failures since the last call. Return "" without any, or if `zactor_strict` is off."""
         failures = self._failures
         self._failures = []
         if not (failures and is_strict):
-            return
+            return ""
         lines = [f"{len(failures)} {plural(len(failures), 'failure')} not reported to any caller"]
         for each in failures[:LISTED_MAX]:
             lines += [each.text, *(f"    {line}" for line in each.traceback.splitlines())]
         lines.append("if that is intended, call expect_failure(...) or allow_failures(...) of the stage")
-        raise AssertionError("\n".join(lines))
+        return "\n".join(lines)

@@ -58,11 +58,6 @@ class Watcher:
         self.balances.append({address: each.balance for address, each in self.entities.items()})
 
 
-@pytest.fixture(autouse=True)
-def failing(monkeypatch):
-    monkeypatch.setattr(unexplained, "mode", "fail")
-
-
 def test_each_stored_entity_is_seen_once_also_when_it_is_not_in_memory(virtual):
     accounts = virtual.add("accounts", Account, copies=3, shards=2, active=1, limit=7)
     virtual.add("bank", Bank, copies=3)

@@ -32,7 +32,6 @@ def run_once(in_step):
 
 @pytest.mark.parametrize(("in_step", "error"), [(True, "NotStorable"), (False, "Unkeepable")])
 def test_a_value_that_cannot_be_stored_is_reported(in_step, error, monkeypatch):
-    monkeypatch.setattr(unexplained, "mode", "fail")
 
     with pytest.raises(AssertionError, match=f"locks:1 raised {error}"):
         run_once(in_step)

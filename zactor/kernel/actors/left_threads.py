@@ -18,6 +18,7 @@ import msgspec
 from zactor.actor import Handler
 from zactor.kernel.cell import Cell, Mail, Task, Wait, mails_of
 from zactor.kernel.formats.work import THREADS_LEFT
+from zactor.kernel.user_code import report_raised
 from zactor.message import BUILT_IN, Message, decoder, format_id
 from zactor.values.phrases import counted
 from zactor.world import InThread, Iterate
@@ -91,8 +92,7 @@ class LeftThreads:
             fields = {"function": thread.function, "error": type(error).__name__}
             fields["message_id"] = format_id(thread.requests[0].id)
             self._kernel.world.log("warning", thread.cell.name, "left_thread_failed", fields)
-            if self._hooks.witness is not None:
-                self._hooks.witness.raised(thread.cell.name, "in_thread", error)
+            report_raised(self._hooks.witness, thread.cell.name, "in_thread", error)
         self._tell_all(thread.cell)
 
     def forget(self, cell: Cell) -> None:

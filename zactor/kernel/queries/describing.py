@@ -32,6 +32,7 @@ from zactor.kernel.queries.descriptions import (
     passes_on,
     shown,
 )
+from zactor.kernel.user_code import user_code
 from zactor.kernel.versions import read_answer
 from zactor.message import Message, Opaque, decoder
 from zactor.values.codec import encoded
@@ -136,15 +137,15 @@ def _on_gateway(kernel: Kernel, wire: str, link: PeerLink, _target: str, _sender
     cell = kernel.cells.get(query.node)
     value = None
     error: Failure | None = None
-    try:
-        if cell is None:
-            error = ActorStopped(f"there is no actor {query.node}")
-        else:
+    if cell is None:
+        error = ActorStopped(f"there is no actor {query.node}")
+    else:
+        with user_code(cell, "a conversion") as call:  # validators, defaults and serializers
             value = _for_gateway(cell, query)
-    except Refused as refusal:  # of a validator
-        error = refusal
-    except (Exception, SystemExit) as problem:  # a validator, a default or a serializer of a user has failed
-        error = ActorFailed(f"a message of {query.node} cannot be converted: {type(problem).__name__}: {problem}")
+        if isinstance(problem := call.error, Refused):
+            error = problem
+        elif problem is not None:
+            error = ActorFailed(f"a message of {query.node} cannot be converted: {type(problem).__name__}: {problem}")
     kernel.mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), value, error)
 
 

@@ -17,6 +17,7 @@ from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.reports import ActorReport, LinkReport, ProcessInspection, TotalsReport
 from zactor.kernel.formats.work import A_THREAD, A_TIMER
+from zactor.kernel.user_code import user_code
 from zactor.message import format_id
 from zactor.values.phrases import shortened
 from zactor.values.text import readable
@@ -198,11 +199,12 @@ def _own_status(cell: Cell, actor: Actor | None) -> str:
         return ""
     actor._cell = _SHUT  # between turns nothing can be sent, logged or drawn at random: no recording would have it
     try:
-        text = str(_look(cell, actor, "status"))
-    except Exception as problem:
-        text = f"its status failed: {type(problem).__name__}: {problem}"
+        with user_code(cell, "status") as call:
+            text = str(_look(cell, actor, "status"))
     finally:
         actor._cell = cell
+    if call.error is not None:
+        text = f"its status failed: {type(call.error).__name__}: {call.error}"
     start = readable(text)[: 2 * STATUS_LENGTH_MAX * STATUS_LINES_MAX]  # splitting a huge text would take long
     lines = start.splitlines()[:STATUS_LINES_MAX]
     return "\n".join(map(_short, lines))
@@ -211,13 +213,8 @@ def _own_status(cell: Cell, actor: Actor | None) -> str:
 def _look(cell: Cell, actor: Actor, hook: str, *values: object) -> Any:
     """Call `status` or `early_warnings`, with context variables of its own."""
     variables = cell.variables if cell.durable is None else cell.durable.shown_variables()
-    try:
-        result = variables.copy().run(getattr(actor, hook), *values)
-        check_result(result, hook)
-    except Exception as error:
-        if cell.witness is not None:
-            cell.witness.raised(cell.name, hook, error)
-        raise
+    result = variables.copy().run(getattr(actor, hook), *values)
+    check_result(result, hook)
     return result
 
 
@@ -234,12 +231,13 @@ def early_warnings(cell: Cell) -> dict[str, str]:
         return durable
     actor._cell = _SHUT
     try:
-        warnings = _look(cell, actor, "early_warnings", cell.kernel.watching.down_for(cell))
-        found = [(str(name), str(text)) for name, text in warnings.items()]
-    except Exception as problem:
-        found = [("early_warnings_failed", f"{type(problem).__name__}: {problem}")]
+        with user_code(cell, "early_warnings") as call:
+            warnings = _look(cell, actor, "early_warnings", cell.kernel.watching.down_for(cell))
+            found = [(str(name), str(text)) for name, text in warnings.items()]
     finally:
         actor._cell = cell
+    if call.error is not None:
+        found = [("early_warnings_failed", f"{type(call.error).__name__}: {call.error}")]
     return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]} | durable
 
 

@@ -31,6 +31,7 @@ from zactor.kernel.cell import NOTHING, Cell, Mail, Published, Wait
 from zactor.kernel.envelopes import enclosed
 from zactor.kernel.formats.layouts import Layout, layout_of
 from zactor.kernel.runtime import class_of
+from zactor.kernel.user_code import user_code
 from zactor.kernel.versions import find_handler, read_message
 from zactor.message import Message, Opaque, Ref, detached
 from zactor.stateful.durable.entries import PUBLISHED, Entries
@@ -436,10 +437,10 @@ def _unpacked(cell: Cell, offered: OfferedMessage) -> Publication | None:
     message: Message[object]
     message = opaque = Opaque(name=offered.wire, body=msgspec.Raw(offered.body), blobs=offered.blobs, layout=layout)
     kind = offered.wire + offered.mark
-    try:
+    with user_code(cell, "a check of a message") as call:
         if cell.wires.get(kind) or find_handler(cell, kind, layout):
             message = read_message(cell, opaque)
-    except Exception:  # a message may check itself, with its own code and errors
+    if call.error is not None:
         return None
     handler = class_of(cell.kind).handlers.get(message.__class__)
     mail = Published(message, offered.id, offered.cause, offered.root, offered.hlc, offered.publisher)
