@@ -11,7 +11,7 @@ from tests.account.planted import BROKEN, CORRECT, PLAIN_SORTS, Planted
 from tests.live.running import tried
 from zactor import Failure, Refused
 from zactor.cli.main import run as zactor
-from zactor.testing import Simulated, SimulationEscape, unexplained
+from zactor.testing import Simulated, SimulationEscape
 
 pytestmark = pytest.mark.costly
 

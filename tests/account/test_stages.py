@@ -16,7 +16,7 @@ import pytest
 from zactor import Actor, ActorFailed, Failure, Message, NeverAnswered, Ref, method, on
 from zactor.judges import about
 from zactor.kernel.queries.inspection import status
-from zactor.testing import Simulated, unexplained
+from zactor.testing import Simulated
 from zactor.testing.stage import in_virtual_time
 
 worlds = pytest.mark.parametrize("world", [in_virtual_time, lambda: Simulated(1)], ids=["virtual", "simulated"])
@@ -116,7 +116,7 @@ class Baker(Actor):
     @method
     async def write(self, path: str) -> None:
         await self.sleep(10)
-        Path(path).write_text("late")
+        Path(path).write_text("late")  # noqa: ASYNC240 - the mistake
 
 
 def troubles_of(world, act):

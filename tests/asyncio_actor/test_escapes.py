@@ -15,7 +15,7 @@ from zactor import Actor, AsyncioActor, method
 from zactor.cli.main import run
 from zactor.sim import programs
 from zactor.sim.determinism import escapes_in
-from zactor.testing import Simulated, SimulationEscape, library_setting, unexplained
+from zactor.testing import Simulated, SimulationEscape, library_setting
 
 LIBRARY = """\
 import asyncio, concurrent.futures, importlib.resources, logging, os, pathlib, shutil, socket, sqlite3, subprocess

@@ -16,7 +16,7 @@ import pytest
 from zactor import ActorFailed, AsyncioActor, Down, UserError, launch, method
 from zactor import on as handler
 from zactor.asyncio_actor.streams import HIGH_WATER_BYTES, WINDOW_BYTES
-from zactor.testing import Simulated, SimulationEscape, unexplained
+from zactor.testing import Simulated, SimulationEscape
 
 
 class Host(AsyncioActor):

@@ -10,8 +10,10 @@ from tests.sim import stage
 from tests.trials import tanks
 from zactor.cli.campaigns import failures
 from zactor.cli.campaigns.campaign import MANY_SEEDS, Campaign
+from zactor.cli.campaigns.seeds import SeedReport
 from zactor.cli.campaigns.summary import never_seen, summary
 from zactor.cli.main import run as zactor
+from zactor.sim import runner
 from zactor.sim.bundle import read_bundle
 from zactor.sim.runner import SeedResult
 
@@ -43,7 +45,7 @@ def test_what_never_happened_is_named() -> None:
 def test_a_large_campaign_fails_without_it(count: int, full: int, code: int, tmp_path: Path) -> None:
     campaign = Campaign(stage.topology(), tmp_path, smaller=False, record=None, as_json=True)
     for result in results(count, full=full):
-        campaign.add_report(SeedReport(runner.plan_of(topology, result.seed), result))
+        campaign.add_report(SeedReport(runner.plan_of(stage.topology(), result.seed), result))
 
     assert campaign.end() == code
 

@@ -18,7 +18,7 @@ from nodes.gateway.asgi.actor import AsgiGateway
 from tests.testing.routes_app import Add, Tally, events
 from zactor import Actor, AsyncClient, Down, Topic, Up, on
 from zactor.errors import UserError
-from zactor.testing import Simulated, Stage, unexplained
+from zactor.testing import Simulated, Stage
 from zactor.testing.stage import in_virtual_time
 
 pytestmark = [pytest.mark.platform, pytest.mark.costly]

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.core_alone import HAS_PLATFORM, KEYED
 from zactor import Actor, ActorFailed, Failure, Message, Ref, Refused, on
-from zactor.testing import Simulated, unasked
+from zactor.testing import Simulated
 from zactor.testing.stage import in_virtual_time
 
 

@@ -126,7 +126,7 @@ PLACES = {
     ("zactor.judges.transactions", "zactor.judges.transactions"): (
         "cycles graph isolation lists unread versions workload"
     ),
-    ("zactor.kernel", "zactor.kernel"): "addresses cell envelopes events hooks scheduler",
+    ("zactor.kernel", "zactor.kernel"): "addresses cell envelopes events hooks scheduler user_code",
     ("zactor.kernel.actors", "zactor.kernel.actors"): "awaiting dispatcher left_threads topology_stamp waits",
     ("zactor.kernel.asking", "zactor.kernel.asking"): "mapping numbered",
     ("zactor.kernel.connections", "zactor.kernel.connections"): "fragments lane link loans rights window",

@@ -8,7 +8,7 @@ import pytest
 
 from zactor import Actor, Failure, Table, method
 from zactor.judges import RunningActors, about
-from zactor.testing import BrokenInvariant, Simulated, unexplained
+from zactor.testing import BrokenInvariant, Simulated
 
 
 class Account(Actor, durable=True, keyed=True):

@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from zactor import Message, Workflow
-from zactor.testing import Simulated, unexplained
+from zactor.testing import Simulated
 
 
 class Begin(Message[object]):
