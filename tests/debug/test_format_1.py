@@ -1,4 +1,4 @@
-"""Recordings that an older zactor made, with frames of the first protocol, are read and replayed.
+"""Recordings with frames of the first protocol are read and replayed.
 
 `format-1` is a run of `configs/quickstart.yaml`, with some commands of the file system, made by d150354.
 """

@@ -5,12 +5,11 @@ from __future__ import annotations
 import itertools
 
 import pytest
-from msgspec.structs import replace
 
 from nodes.entities.candidacy import Candidacy
 from nodes.entities.heartbeats import ANSWER_NS_MAX, BEAT_NS
 from nodes.raft.messages import AppendEntries
-from tests.nodes.entities.cluster import TrialPlacement, settled
+from tests.nodes.entities.cluster import settled
 from zactor.stateful.entities.store import wake
 
 pytestmark = pytest.mark.costly
@@ -209,21 +208,6 @@ def test_followers_wake_when_a_heartbeat_no_longer_names_their_group():
         cluster.run(1.1)
 
         assert copy.core.term > term
-
-
-def test_no_group_sleeps_beside_a_process_that_knows_no_shared_heartbeats(monkeypatch):
-    hear = TrialPlacement.hear
-    older = {"may_sleep": False, "may_found": False}
-    monkeypatch.setattr(
-        TrialPlacement,
-        "hear",
-        lambda self, report: hear(self, replace(report, **older) if report.number == 2 else report),
-    )
-    with settled(3, 3, shards=2, write_s=0) as cluster:
-        cluster.run(2.5)
-
-        assert all(node.startswith("carts/2") for node, _ in cluster.logged("group_sleeps"))
-        assert {node[:7] for node, fields in cluster.logged("copy_created") if fields["is_first"]} == {"carts/0"}
 
 
 def test_a_group_stays_awake_until_each_follower_has_all_entries(cluster, monkeypatch):

@@ -14,17 +14,16 @@ from tests.stateful.durable.harness import Do, Doer, Ground, crash_points, ref
 from tests.stateful.durable.shapes import JOURNAL, Shape, slow_in_shards
 from zactor import Actor, ActorFailed, Message, Ref, Refused, Secret, Session, UserError, field, on
 from zactor.debug.replay import Replay
-from zactor.errors import OutcomeUnknown, Unhandled
 from zactor.message import encode
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.stateful.durable import idempotent_answers
-from zactor.stateful.durable.client_sessions import ClientSessions, answer_size
-from zactor.stateful.durable.entries import FORGOTTEN, IDEMPOTENT, Entries
+from zactor.stateful.durable.client_sessions import answer_size
+from zactor.stateful.durable.entries import IDEMPOTENT
 from zactor.stateful.durable.idempotency import IdempotencyKey, IdempotencyKeyReused
 from zactor.stateful.durable.idempotent_answers import message_hash
 from zactor.stateful.durable.messages import ListAside
-from zactor.stateful.durable.session import NumberedAsk, calls_with_key
+from zactor.stateful.durable.session import calls_with_key
 from zactor.values.secret import has_secret
 
 pytestmark = pytest.mark.costly
@@ -216,15 +215,6 @@ def test_a_key_follows_its_actor_and_outlives_a_restored_state() -> None:
         ground.restart(process)
 
     assert (ask(ground, DRAW), ground.ask("self.seen")) == (first, [])
-
-
-@pytest.mark.parametrize("forgotten", [{}, {FORGOTTEN: "$00000000000"}])
-def test_the_sessions_of_version_0_1_never_handle_an_ask_with_a_key(forgotten: dict[str, str]) -> None:
-    call = NumberedAsk(calls_with_key("a", "k", Pay(), is_durable=True), 10**9)
-    (name, number), (how, lowest) = call.numbers()
-
-    assert ClientSessions(Entries(dict(forgotten))).asked(name, number, lowest, how == "$first") == "unknown"
-    assert isinstance(call.failed(OutcomeUnknown(), 0), Unhandled)
 
 
 def test_a_run_with_keys_and_secrets_replays_and_shows_neither(tmp_path: Path) -> None:

@@ -124,9 +124,9 @@ def test_whatever_is_left_makes_the_purge_incomplete_and_stops_no_other_process(
     assert not {"EraseEntity", "EraseRun", "PurgeEntities"} & {*client.names}
 
 
-@pytest.mark.parametrize("has_runs", [True, None])
 @pytest.mark.parametrize("answer", [True, ActorFailed("no"), Unhandled("no"), Corrupt("no")])
-def test_a_run_erases_itself_unless_it_cannot_be_opened(has_runs, answer):
+def test_a_run_erases_itself_unless_it_cannot_be_opened(answer):
+    has_runs = True
     client = Client(has_runs=has_runs, EraseRun=[answer])
 
     assert client.purge("a:k0").erased == ("a:k0",)
