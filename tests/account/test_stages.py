@@ -194,6 +194,31 @@ def test_an_exception_that_has_reached_the_test_fails_nothing(world, node, messa
     assert troubles_of(world, ask) == ""
 
 
+class Waiter(Actor):
+    kitchen: Ref[Waiter]
+
+    @method
+    def spill(self, text: str) -> None:
+        raise Burnt(text)
+
+    @method
+    async def excuse(self, text: str) -> None:
+        with contextlib.suppress(Failure):
+            await self.ask(self.kitchen, Waiter.spill(text=text))
+        self.log.info("excused", because=text)
+
+
+@worlds
+@pytest.mark.parametrize(("text", "is_seen"), [("the soup has boiled over, and is gone", True), ("soup", False)])
+def test_the_text_of_an_exception_stands_for_it_if_it_is_too_long_for_chance(world, text, is_seen):
+    def ask(stage):
+        stage.add("cook", Waiter, kitchen="cook")
+        stage.ask(stage.add("waiter", Waiter, kitchen="cook"), Waiter.excuse(text=text))
+        assert stage.logged("excused")
+
+    assert ("cook raised Burnt" in troubles_of(world, ask)) != is_seen
+
+
 @worlds
 def test_an_exception_that_an_actor_hides_counts_unless_it_is_allowed_or_fetched(world):
     def ask(stage):

@@ -15,6 +15,9 @@ from zactor.values.text import did_you_mean
 SEEN_MAX = 10_000
 """The most texts that are kept. A test may get errors in a long loop."""
 
+DISTINCT_LENGTH_MIN = 30
+"""A detail of this length is a sentence. A shorter one, such as the key of a KeyError, may be in a text by chance."""
+
 
 class StageAccount:
     """The troubles of one stage, without those that the test has allowed or seen."""
@@ -68,12 +71,14 @@ class StageAccount:
 def _tells_of(trouble: Trouble, text: str, is_error: bool) -> bool:
     """Return whether a text has the trouble's name, such as its class, beside its node or its detail.
 
-    The error of an ask also stands for a trouble of its target that is no exception, such as a dead letter.
+    An exception is also known by a long detail alone, since an actor may pass on its text without its class. The error
+    of an ask also stands for a trouble of its target that is no exception, such as a dead letter.
     """
     has_name = trouble.allow[0].rpartition(".")[2] in text
-    has_source = node_of(trouble.actor) in text or (bool(trouble.detail) and trouble.detail.removesuffix("...") in text)
+    has_detail = bool(trouble.detail) and trouble.detail.removesuffix("...") in text
+    has_source = node_of(trouble.actor) in text or has_detail
     if trouble.sort == "exception":
-        return has_name and has_source
+        return (has_name and has_source) or (has_detail and len(trouble.detail) >= DISTINCT_LENGTH_MIN)
     return trouble.has_happened and has_source and (has_name or is_error)
 
 
