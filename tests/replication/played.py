@@ -15,7 +15,7 @@ from tests.replication.machines import Tally
 from zactor import Actor, Message, Ref, Refused, on
 from zactor.replication.comparing import DigestReport
 from zactor.replication.identity import PeerIdentity
-from zactor.replication.lineage import Superseded
+from zactor.replication.lineage import HasJumped, Superseded
 from zactor.replication.messages import NotLeader, OpenSession, Submit
 from zactor.replication.saving import Full
 from zactor.sim.disk import Files
@@ -56,6 +56,10 @@ class PlayedPeer(Actor):
         if not self.takes_in:
             raise NotLeader("it does not lead", "")
         return raft.Joined(1, Members(()))
+
+    @on
+    def has_jumped(self, message: HasJumped) -> bool:
+        return False
 
     @on
     def hear(self, message: raft.RaftRpc | Superseded | Full) -> None:

@@ -383,7 +383,7 @@ def test_a_leader_that_knows_itself_outdated_may_be_recovered(group, monkeypatch
 
     group.ask(ME, Recover())
 
-    assert group.me.voters == {ME}
+    assert group.me.regrouping.voters == {ME}
 
 
 @pytest.mark.parametrize("inquiry", ["catches up", "asks"])

@@ -162,6 +162,7 @@ def test_a_peer_that_differs_is_degraded_and_goes_on(group_of, kind, is_busy):
 @both
 def test_peers_that_all_differ_are_repaired_for_good(group_of, kind):
     group = group_of(kind, lucky_tally())
+    group.stage.allow_failures("state_differs")
     group.do(b"lucky")
     group.stage.run(7.0)
     assert group.degraded() == group.names
@@ -182,6 +183,7 @@ def test_peers_that_all_differ_are_repaired_for_good(group_of, kind):
 @both
 def test_a_leader_that_differs_hands_over_for_its_repair(group_of, kind):
     group = group_of(kind, Tally)
+    group.stage.allow_failures("state_differs")
     group.do(b"1")
     leader = group.peers.leader()
     group.hosted(leader).sum += 7
@@ -198,6 +200,7 @@ def test_a_leader_that_differs_hands_over_for_its_repair(group_of, kind):
 @pytest.mark.parametrize("is_long", [False, True])
 def test_a_repair_waits_for_room_on_the_disk_of_the_peer(group_of, kind, is_long):
     group = group_of(kind, Tally)
+    group.stage.allow_failures("state_differs")
     group.do(b"1")
     odd = group.followers()[0]
     group.stage.run(1.0)
@@ -217,6 +220,7 @@ def test_a_repair_waits_for_room_on_the_disk_of_the_peer(group_of, kind, is_long
 @both
 def test_a_repair_that_would_end_the_quorum_is_refused(group_of, kind):
     group = group_of(kind, lucky_tally(), count=2)
+    group.stage.allow_failures("state_differs")
     group.do(b"lucky")
     group.stage.run(7.0)
 
@@ -229,6 +233,7 @@ def test_the_store_and_the_namespace_are_compared_and_repaired(stage, tmp_path, 
     address = groups.group(stage, kind, tmp_path)
     stage.add("repairer", Repairer, peers=groups.NAMES, is_raft=kind != "paxos")
     odd = next(name for name in groups.NAMES if name != groups.leader_of(stage, kind))
+    stage.allow_failures("state_differs", odd)
     stage.ask(address, groups.Add(count=1))
     stage.run(1.0)
     machine = stage.actor(odd).hosted
@@ -260,6 +265,7 @@ def test_a_proposer_beside_separate_acceptors_is_repaired(stage, tmp_path):
     )
     stage.ask("user", groups.Add(count=1), 30.0)
     odd = next(name for name in groups.NAMES if not stage.actor(name).is_serving)
+    stage.allow_failures("state_differs", odd)
     stage.actor(odd).hosted._write(b"stray", b"", 0, None)
     stage.ask("user", groups.Add(count=1))
     stage.run(4.0)
@@ -376,6 +382,7 @@ def costly_tally(monkeypatch, cost_ns):
 def test_digests_take_at_most_a_hundredth_of_the_time(group_of, monkeypatch):
     machine, calls = costly_tally(monkeypatch, 30 * 10**6)
     group = group_of(Peers, machine, snapshot_bytes=300, heartbeat="300ms", election_timeout="900ms")
+    group.stage.allow_failures("state_differs")
     group.do(b"1")
     odd = group.followers()[0]
     group.hosted(odd).sum += 1

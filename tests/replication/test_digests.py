@@ -217,6 +217,7 @@ EVENTS = ("machine_halted", "snapshot_incomplete", "snapshot_unchecked", "digest
 )
 def test_a_restored_state_with_another_digest_halts_only_if_restore_is_surely_wrong(group_of, methods, event):
     group = group_of(tally(**methods), count=1)
+    group.allow_failures((RuntimeError, ZeroDivisionError))  # of the digests that fail
     group.lead()
     group.change(b"5")
     group.ask(ME, raft.TakeSnapshotNow())
@@ -238,6 +239,7 @@ def test_a_restored_state_with_another_digest_halts_only_if_restore_is_surely_wr
 def test_a_restored_state_is_held_only_against_a_digest_of_the_same_code(group_of, monkeypatch, mark, warnings):
     monkeypatch.setattr("nodes.raft.actor.code_of", lambda _kind: MachineCode(5, is_shipped=False))
     group = group_of(tally(restore=restore_one_more), count=1)
+    group.allow_failures("did not bring back")
     group.lead()
     group.change(b"5")
     group.ask(ME, raft.TakeSnapshotNow())
@@ -253,6 +255,7 @@ def test_a_shipped_machine_is_never_too_slow_and_halts_at_any_restored_state_wit
     times = count(0, 10**9)
     monkeypatch.setattr(ClusterClock, "raw_ns", lambda _clock: next(times))
     group = group_of(tally(**UNSTABLE), count=1, snapshot_bytes=1)
+    group.allow_failures("did not bring back")
     group.lead()
     for _ in range(3):
         group.change(b"1", wait_s=0.1)

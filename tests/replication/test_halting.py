@@ -23,6 +23,7 @@ pytestmark = pytest.mark.costly
 def test_a_member_that_halts_while_it_rests_looks_after_its_log_and_does_not_lead_again(group_of, monkeypatch):
     monkeypatch.setattr(state_health, "JOURNAL_SIZE_MAX", 1)
     group = group_of(count=1)
+    group.allow_failures(ValueError)
     group.lead()
     group.run(5.0)
     assert not group.logged("log_closed")
@@ -72,6 +73,7 @@ def test_a_halted_member_forgets_a_silent_leader_and_closes_a_log_that_is_too_lo
     monkeypatch.setattr(health, "SILENT_TIMEOUTS", 1)
     calls = []
     group = group_of(tally(digest=lambda self: calls.append(self) or 1))
+    group.allow_failures(ValueError)
     group.lead()
     group.change(b"x")
     calls.clear()

@@ -108,6 +108,7 @@ def test_a_leader_keeps_no_change_that_it_has_answered(show_of) -> None:
 
 def test_a_leader_that_differs_from_most_peers_repairs_nobody(show_of) -> None:
     show = show_of().leading()
+    show.stage.allow_failures("state_differs")
     show.change(b"x")
     show.stage.run(1.2)
     own = [each.digests[0] for each in show.first.got(raft.Heartbeat) if each.digests][-1]

@@ -133,6 +133,7 @@ def test_any_exception_of_a_machine_is_named_and_restarts_nothing(group_of, erro
         raise error
 
     group = group_of(Peers, tally_with(add=raising, query=raising, digest=raising, snapshot=raising))
+    group.stage.allow_failures(type(error))
     with pytest.raises(MachineFailed):
         group.query(b"")
     with pytest.raises(Refused, match=r"Mine\.snapshot raised"):
@@ -162,6 +163,7 @@ def test_answers_that_fit_into_no_part_do_not_fail_a_snapshot():
 
 def test_a_client_learns_that_a_change_with_too_large_an_answer_was_made(group_of):
     group = group_of(Peers, tally_with(add=lambda self, body: bytes(9 << 20)), count=1)
+    group.stage.allow_failures("cannot reach the asker")
 
     with pytest.raises(Unknown, match="TooLarge: the change was made"):
         group.do(b"1")
@@ -218,6 +220,7 @@ def test_a_watch_that_fails_or_is_answered_twice_restarts_nothing(group_of):
 @pytest.mark.parametrize("snapshot", [fail, lambda self: ["text"], frozen_snapshot(lambda self: map(fail, "x"))])
 def test_a_snapshot_that_fails_loses_nothing(group_of, kind, snapshot):
     group = group_of(kind, tally_with(snapshot=snapshot), snapshot_bytes=500)
+    group.stage.allow_failures((KeyError, MachineBug))
     for _ in range(20):
         group.do(b"1")
 
@@ -233,6 +236,7 @@ def test_a_snapshot_that_fails_loses_nothing(group_of, kind, snapshot):
 @pytest.mark.parametrize("digest", [fail, lambda self: "text"])
 def test_a_digest_that_fails_is_named_and_stops_nothing(group_of, kind, digest):
     group = group_of(kind, tally_with(digest=digest))
+    group.stage.allow_failures((KeyError, MachineBug))
     group.do(b"5")
     group.stage.run(1.0)
 
@@ -275,6 +279,7 @@ def test_a_snapshot_that_is_read_for_long_begins_no_election(group_of, kind, mon
 @pytest.mark.parametrize("restore", [lambda self, parts: setattr(self, "total", 5), lambda self, parts: parts[0]])
 def test_a_restore_that_loses_the_state_halts_until_it_is_corrected(group_of, kind, restore):
     group = group_of(kind, tally_with(restore=restore))
+    group.stage.allow_failures((TypeError, MachineBug))
     group.do(b"5")
     group.stage.run(1.0)
     index = max([group.snapshot(name) for name in group.names])
@@ -294,6 +299,7 @@ def test_a_restore_that_loses_the_state_halts_until_it_is_corrected(group_of, ki
 def test_a_restore_that_does_not_replace_the_state_halts_at_the_leaders_snapshot(group_of, kind):
     machine = tally_with(restore=lambda self, parts: self.add(b"".join(parts)))
     group = group_of(kind, machine, snapshot_bytes=500, keep_bytes=0)
+    group.stage.allow_failures(MachineBug)
     group.do(b"5")
     late = group.followers()[0]
     group.stage.run(0.5)
@@ -310,6 +316,7 @@ def test_a_restore_that_does_not_replace_the_state_halts_at_the_leaders_snapshot
 
 def test_a_snapshot_that_leaves_something_out_is_named(group_of):
     group = group_of(Peers, tally_with(snapshot=lambda self: [b"0"]), count=1)
+    group.stage.allow_failures("snapshot_incomplete")
     group.do(b"5")
     group.snapshot("kv/0")
 
@@ -357,6 +364,7 @@ def test_a_command_that_raises_halts_the_peers_until_the_code_is_corrected(group
 
 def test_the_sender_of_a_command_that_raises_learns_the_cause(group_of):
     group = group_of(Peers, Tally, count=1)
+    group.stage.allow_failures(ValueError)
 
     with pytest.raises(Unknown, match=r"Tally\.apply raised ValueError"):
         group.do(b"tea")
@@ -365,6 +373,7 @@ def test_the_sender_of_a_command_that_raises_learns_the_cause(group_of):
 @both
 def test_the_others_go_on_when_only_the_leader_halts(group_of, kind):
     group = group_of(kind, Tally)
+    group.stage.allow_failures(KeyError)
     group.do(b"1")
     leader = group.peers.leader()
     group.hosted(leader).add = fail

@@ -61,7 +61,7 @@ def test_a_member_without_a_group_refuses_clients_and_operators_and_ignores_peer
         with pytest.raises(Refused, match="no group yet"):
             virtual.ask(PEER, message)
     assert virtual.ask(PEER, GiveUpState()) is None
-    assert virtual.actor(PEER).read_barrier(1) is False
+    assert virtual.actor(PEER)._member_parts.log_service.reads.begin_barrier(1) is False
     with pytest.raises(NotLeader, match="no group yet"):
         virtual.actor(PEER).ask_leader()
     virtual.kernel(PEER).times_handlers = True  # as for metrics
@@ -107,6 +107,7 @@ def test_a_leader_is_named_by_its_present_name_which_a_linked_node_has_already(s
 
 def test_a_halted_member_reads_nothing_takes_no_snapshot_and_says_so_when_nobody_leads(show_of) -> None:
     show = show_of(Tally, snapshot_bytes=1).following(b"no number")
+    show.stage.allow_failures(ValueError)
 
     assert refusals(show) == {("kv/0 does not lead; kv/1 does", "kv/1")}
     for message in (Query(body=b""), Query(body=b"", level="session", at_least=9), EMPTY_CHUNK):

@@ -103,7 +103,9 @@ def warnings(peers: Peers, name: str) -> dict[str, str]:
 def until_whole(peers: Peers) -> None:
     def is_whole() -> bool:
         return bool(peers.leaders()) and all(
-            peers.peer(name).has_group and peers.peer(name).voters == {*peers.names} and not warnings(peers, name)
+            peers.peer(name).has_group
+            and peers.peer(name).regrouping.voters == {*peers.names}
+            and not warnings(peers, name)
             for name in peers.names
         )
 
@@ -134,7 +136,7 @@ def drop(peers: Peers, name: str, unaware: str = "") -> None:
     """Take a peer out of the topology as Kubernetes does, and wait until the group has followed."""
     stop(peers, name)
     relink(peers, [each for each in peers.names if each != name], unaware)
-    peers.stage.until(lambda: name not in peers.peer(peers.leader()).voters)
+    peers.stage.until(lambda: name not in peers.peer(peers.leader()).regrouping.voters)
     peers.stage.run(1.0)
 
 
@@ -148,7 +150,7 @@ def remove(peers: Peers, name: str) -> None:
     """Take a peer out, as `raft remove` or `paxos reconfigure` does."""
     if isinstance(peers, PaxosPeers):
         leader = peers.peer(peers.leader())
-        peers.stage.ask(leader.own_name, Reconfigure(acceptors=tuple(sorted(leader.voters - {name}))))
+        peers.stage.ask(leader.own_name, Reconfigure(acceptors=tuple(sorted(leader.regrouping.voters - {name}))))
     else:
         peers.operate("remove", name)
 
@@ -303,7 +305,7 @@ def test_a_peer_that_an_operator_has_removed_stays_out_when_it_starts_again(peer
     start(peers, name)
     peers.stage.run(12.0)
 
-    assert name not in peers.peer(peers.leader()).voters
+    assert name not in peers.peer(peers.leader()).regrouping.voters
 
 
 @pytest.mark.parametrize("is_down", [True, False], ids=["down", "links-unchanged"])
@@ -320,7 +322,7 @@ def test_a_leader_that_never_saw_a_peer_leave_the_topology_adds_it_when_it_retur
     relink(five, names)  # nobody says `Welcome`
     five.stage.run(3.0)
 
-    assert (five.leader(), five.peer(unaware).voters) == (unaware, {*names})
+    assert (five.leader(), five.peer(unaware).regrouping.voters) == (unaware, {*names})
 
 
 def test_a_paxos_peer_that_returns_and_leads_at_once_becomes_an_acceptor_again(stage: Simulated) -> None:
@@ -336,7 +338,7 @@ def test_a_paxos_peer_that_returns_and_leads_at_once_becomes_an_acceptor_again(s
     stage.ask(peers.leader(), Resign())
     stage.run(3.0)
 
-    assert (peers.leader(), peers.peer(returning).voters) == (returning, {*names})
+    assert (peers.leader(), peers.peer(returning).regrouping.voters) == (returning, {*names})
 
 
 def test_a_leader_that_never_saw_a_peer_join_does_not_undo_its_removal_by_an_operator(five: Peers) -> None:
@@ -345,7 +347,7 @@ def test_a_leader_that_never_saw_a_peer_join_does_not_undo_its_removal_by_an_ope
     stop(five, unaware)
     start(five, removed)
     relink(five, names, unaware)
-    five.stage.until(lambda: removed in five.peer(five.leader()).voters)
+    five.stage.until(lambda: removed in five.peer(five.leader()).regrouping.voters)
     five.stage.run(1.0)
     assert agree(five, LetGo(going=(removed,))).word == "yes"
     five.stage.run(LEAVING_NS / 1e9 + 1)
@@ -367,7 +369,7 @@ def test_a_peer_that_returns_to_the_topology_during_its_removal_is_added_again(p
     relink(peers, names)
     peers.stage.run(3.0)
 
-    assert peers.peer(peers.leader()).voters == {*names}
+    assert peers.peer(peers.leader()).regrouping.voters == {*names}
 
 
 def test_a_leader_that_was_paused_during_a_growth_and_a_removal_changes_nothing(five: Peers) -> None:
@@ -377,7 +379,9 @@ def test_a_leader_that_was_paused_during_a_growth_and_a_removal_changes_nothing(
     five.stage.pause(paused, for_s=4.0)
     start(five, new, removed)
     relink(five, names, unaware=paused)
-    five.stage.until(lambda: any(five.peer(each).voters == {*names} for each in five.leaders() if each != paused))
+    five.stage.until(
+        lambda: any(five.peer(each).regrouping.voters == {*names} for each in five.leaders() if each != paused)
+    )
     five.stage.run(4.0)
     remove(five, removed)
 

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Collection, Container, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Generic, Literal, Protocol, TypeVar
 
-from zactor.errors import DiskFull, Failure, Refused, Unhandled
+from zactor.errors import DiskFull, Failure, Refused
 from zactor.message import Message
 from zactor.storage.length import EndDoubt
 from zactor.storage.setbacks import clear_setback, read_setback
@@ -240,17 +240,13 @@ class Founding(Generic[A, R]):
             await self._actor.sleep(ASK_S)
 
     async def _hear_of_jump(self) -> bool:
-        """Return whether a peer owes no jump, or the leader is of a version whose jumps name no floor."""
-        actor = self._actor
+        """Return whether a peer owes no jump."""
         question = HasJumped(lineage=self.known.lineage)
-        asked = [(ref.name, actor.ask(ref, question, timeout_s=ASK_S)) for ref in self._roster.others]
+        asked = [self._actor.ask(ref, question, timeout_s=ASK_S) for ref in self._roster.others]
         is_made = False
-        for name, answer in asked:
+        for answer in asked:
             try:
                 is_made |= await answer
-            except Unhandled:
-                leader = actor.core.leader if actor.has_group else ""
-                is_made |= bool(leader) and self._roster.node_of(leader) == name
             except Failure:
                 continue  # the next round asks again
         return is_made

@@ -118,6 +118,7 @@ def test_a_request_that_may_have_begun_is_no_refusal_to_its_asker(stage: Simulat
 
 
 def test_a_failure_is_tried_elsewhere_if_that_does_no_harm(stage: Simulated) -> None:
+    stage.allow_failures(RuntimeError, "kitchen0")
     for _ in range(3):
         assert stage.ask("broker", Taste(dish="burnt")).startswith("burnt of")
 

@@ -276,6 +276,7 @@ class Kitchen(Actor):
 )
 def test_a_client_of_majordomo_hears_what_an_actor_refuses_or_raises(virtual, head, dish, name, text):
     outside = Outside(virtual, workers=[virtual.add("kitchen", Kitchen)])
+    virtual.allow_failures(ValueError, "kitchen")
 
     said = outside.say(b"c", *head, Cook.wire.encode(), msgspec.msgpack.encode([dish])) + outside.hear(1)
 
@@ -308,6 +309,7 @@ class Mortal(Door):
 
 def restarted(outside):
     outside.stage.tell("door", Crash())
+    outside.stage.expect_failure(RuntimeError, "door")
     outside.stage.run(1.0)
 
 

@@ -19,8 +19,6 @@ from zactor.errors import Failure
 from zactor.message import Message
 from zactor.replication.identity import AcknowledgedEntries, SavedEnd
 from zactor.replication.restoring import last_committed
-from zactor.replication.service import Service
-from zactor.replication.session_records import encode_skip
 from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking
 from zactor.testing.faults import Simulated
@@ -219,25 +217,8 @@ def test_revisions_that_are_ahead_of_the_clock_jump_once(town: Town, story: str)
     assert [town.stage.actor(name)._member_parts.founding.known.owed_floor for name in town.names] == [0, 0, 0]
 
 
-def test_followers_of_a_leader_whose_jump_names_no_floor_owe_no_second_jump(town: Town, monkeypatch) -> None:
-    monkeypatch.setattr("zactor.replication.bootstrap.HasJumped", UnknownQuestion)
-    monkeypatch.setattr("zactor.replication.service.encode_skip", lambda count, _floor: encode_skip(count))
-    has_jumped_for = Service.has_jumped_for
-
-    def as_0_6_0_at_the_leader(service: Service, floor: int) -> bool:
-        return service.applied >= floor if service.is_serving else has_jumped_for(service, floor)
-
-    with monkeypatch.context() as older:
-        older.setattr(Service, "has_jumped_for", as_0_6_0_at_the_leader)
-        restore(town, save(town))
-        first = write(town)
-        town.stage.run(2.5)
-        town.stage.launcher.stop(town.leader())
-
-    assert 10**9 < first < write(town) < first + 10
-
-
 def test_beside_a_peer_that_cannot_renumber_the_leader_only_warns(town: Town, monkeypatch) -> None:
+    town.stage.allow_failures("UnknownQuestion")
     story = Deposed(town)
     monkeypatch.setattr("zactor.replication.restoring.GetSavedEnd", UnknownQuestion)
 
