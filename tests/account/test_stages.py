@@ -194,6 +194,19 @@ def test_an_exception_that_has_reached_the_test_fails_nothing(world, node, messa
     assert troubles_of(world, ask) == ""
 
 
+class ColdOven(Actor):
+    def on_start(self) -> None:
+        raise Burnt("the fuse")
+
+
+def test_a_start_that_the_test_has_seen_fail_may_fail_again_while_the_stage_waits_for_it(simulated):
+    simulated.add("oven", ColdOven)
+
+    simulated.until(lambda: bool(simulated.logged("handler_failed")))
+
+    assert "the fuse" in simulated.logged("handler_failed")[0]["error"]
+
+
 class Waiter(Actor):
     kitchen: Ref[Waiter]
 

@@ -867,6 +867,7 @@ class Stage(RunCalls):
         expectations = Expectations()
         if is_first and not has_failed:
             self._await_stragglers()
+            self._unasked.take_report()  # the account judges these failures: it knows what the test has seen before
             if self._clients is not None:
                 self._clients.note_failed_tasks()
             if self.__invariants is not None:
