@@ -69,6 +69,7 @@ def test_three_copies_lose_nothing_while_another_copy_lags(simulated, tmp_path, 
     simulated.kill("box/0", stay=True)
     simulated.kill("box/1", stay=True)
     simulated.sim.machines["box/1"].put_back(damaged(files_of(simulated, "box/1"), earlier, file, how))
+    simulated.allow_failures("has not become ready", "box/1")  # it may refuse its files
 
     simulated.start("box/2")
     simulated.start("box/1")

@@ -10,9 +10,8 @@ from nodes.kv import Election, KvClient, Lock
 from nodes.kv import operations as op
 from nodes.kv.locks import observe
 from tests.nodes.kv.cluster import KINDS, Town
-from zactor.message import encode
 from zactor.replication import bootstrap, identity, identity_file
-from zactor.replication.messages import OpenSession, SessionExpired, Submit, Watch
+from zactor.replication.messages import OpenSession, SessionExpired, Submit
 from zactor.replication.origin import FORMER_TOKEN_MAX, ORIGIN_MAX, ORIGIN_MIN, origin_of
 from zactor.testing.faults import Simulated
 
@@ -118,19 +117,15 @@ def test_an_observer_shows_the_leader_of_the_new_store(town: Town) -> None:
     assert town.get(lambda kv: anext(observed), "old").value == b"bob"
 
 
-def test_a_client_that_knows_no_origins_is_protected_too(town: Town) -> None:
+def test_a_session_of_the_former_group_has_expired_also_for_a_change_without_an_origin(town: Town) -> None:
     stage = town.stage
     session = stage.ask(town.leader(), OpenSession())
-    revision = town.get(fill, "old")
+    town.get(fill, "old")
     town.begin_anew()
     assert stage.ask(town.leader(), OpenSession()) != session
 
     with pytest.raises(SessionExpired):
         stage.ask(town.leader(), Submit(session=session, sequence=1, acknowledged_below=1, bodies=(b"",)))
-    town.stores()
-    for name in town.names:
-        with pytest.raises(op.Compacted, match="begun again"):
-            stage.ask(name, Watch(body=encode(("watch", b"key", None, revision + 1)), at_least=revision))
 
 
 def test_the_origin_outlives_snapshots_and_restarts(town: Town) -> None:

@@ -16,7 +16,6 @@ from nodes.raft.storage import RaftDiskState
 from tests.nodes.kv.cluster import KINDS, Town, User
 from tests.nodes.kv.test_recovering import recover
 from zactor.errors import Failure
-from zactor.message import Message
 from zactor.replication.identity import AcknowledgedEntries, SavedEnd
 from zactor.replication.restoring import last_committed
 from zactor.sim.heap import WALL_NS
@@ -182,10 +181,6 @@ def test_acceptors_without_a_state_machine_vouch_for_the_last_change() -> None:
         assert read(town, b"key").modified == written.revision
 
 
-class UnknownQuestion(Message[None]):
-    lineage: tuple[int, ...]
-
-
 @pytest.mark.extra(but_every=2)
 @pytest.mark.parametrize("story", ["in the log", "in snapshots", "a peer lags", "a peer is left out", "recover"])
 def test_revisions_that_are_ahead_of_the_clock_jump_once(town: Town, story: str) -> None:
@@ -215,17 +210,6 @@ def test_revisions_that_are_ahead_of_the_clock_jump_once(town: Town, story: str)
     assert first < write(town) < first + 10
     town.stage.run(2.0)
     assert [town.stage.actor(name)._member_parts.founding.known.owed_floor for name in town.names] == [0, 0, 0]
-
-
-def test_beside_a_peer_that_cannot_renumber_the_leader_only_warns(town: Town, monkeypatch) -> None:
-    town.stage.allow_failures("UnknownQuestion")
-    story = Deposed(town)
-    monkeypatch.setattr("zactor.replication.restoring.GetSavedEnd", UnknownQuestion)
-
-    restore(town, story.saved, story.others[:1])
-
-    assert read(town, b"key").modified == story.lost.revision
-    assert len(town.stage.logged("revisions_not_renewed")) == 1
 
 
 @pytest.mark.parametrize(

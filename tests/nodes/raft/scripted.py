@@ -36,7 +36,9 @@ from zactor.errors import Failure, Refused
 from zactor.message import Envelope, Message, Ref
 from zactor.replication.identity import PeerIdentity, PeerMemory
 from zactor.replication.identity_file import write_down
+from zactor.replication.lineage import HasJumped
 from zactor.replication.messages import OpenSession, Submit
+from zactor.replication.saving import Full
 from zactor.replication.service import Service
 from zactor.testing.stage import Stage
 
@@ -114,6 +116,14 @@ class ScriptedPeer(Actor):
         if not self.answers:
             raise Refused("it is away")
         return PeerIdentity(TOKEN, self.genesis, self.lineage, self.followed, progress=(0, 0))
+
+    @on
+    def has_jumped(self, message: HasJumped) -> bool:
+        return False
+
+    @on
+    def full(self, message: Full) -> None:
+        pass
 
     @on
     def rpc(self, message: RaftRpc | BulkEntries, envelope: Envelope) -> None:

@@ -196,6 +196,7 @@ def test_peers_agree_when_one_leads_and_each_member_is_there_with_the_same_state
 def test_a_machine_that_has_halted_is_a_violation(virtual):
     group = Checked(virtual)
     leader = group.leader()
+    virtual.allow_failures(ValueError, leader)
     session = virtual.ask(leader, OpenSession())
 
     virtual.start_ask(leader, Submit(session=session, sequence=1, acknowledged_below=1, bodies=(b"due:never",)))

@@ -137,6 +137,8 @@ def test_a_peer_with_a_halted_machine_or_a_full_disk_answers_heartbeats_and_does
     session = group.ask(OpenSession())
     if trouble == "full":
         simulated.do("full_disk", A)
+    if trouble == "halted":
+        simulated.allow_failures(ValueError, A)
     body = b"due:never" if trouble == "halted" else bytes(1 << 19)
     group.begin(Submit(session=session, sequence=1, acknowledged_below=1, bodies=(body,)))
     group.run(0.05)

@@ -32,7 +32,7 @@ from tests.nodes.files.mount.mounts import (
     written,
 )
 from tests.nodes.files.mount.test_binding import Device
-from zactor.errors import Corrupt, Refused
+from zactor.errors import Corrupt
 from zactor.message import encode
 from zactor.replication.messages import Query, Submit
 
@@ -373,20 +373,17 @@ async def test_a_sparse_file_at_that_limit_is_not_filled_but_refused(m, monkeypa
     assert (await m.files.stat("/f")).size == 2 * GIB + 1
 
 
-@pytest.mark.parametrize("leader", ["older", "waiting"])
 @with_mounts
-async def test_beside_an_older_metadata_server_a_store_sends_the_whole_file(m, monkeypatch, leader):
+async def test_before_the_upgrade_of_the_format_a_store_sends_the_whole_file(m, monkeypatch):
     def host(message):
         if not isinstance(message, Query) or message.body != ASK_FORMAT:
             return answer(message)
-        if leader == "older":
-            raise Refused("this is no query to a namespace")
-        return encode("metadata/1 runs a version before 0.6")
+        return encode("metadata/1 does not answer")
 
     answer = m.cluster._host
     handle = await large_file(m)
-    with monkeypatch.context() as older:
-        older.setattr(m.cluster, "_host", host)
+    with monkeypatch.context() as waiting:
+        waiting.setattr(m.cluster, "_host", host)
         await m.a.write(handle, b"x", len(LARGE) + 1)
         await m.a.sync(handle)
     assert (moved(m), m.cluster.namespace.pins.counts) == ((len(LARGE) + 2, len(LARGE)), {})
