@@ -15,6 +15,7 @@ pytestmark = pytest.mark.costly
 SOURCE = """
 import json
 from collections import defaultdict
+from time import monotonic  # a simulation replaces this variable
 
 from zactor import Actor, Failure, Refused, Ref, Secret, Workload, method
 from zactor.judges import about

@@ -389,7 +389,7 @@ class TrialRun:
         self._states: dict[str, object] = {}  # by process: what `_look` saw when it last made `_ready`
         self._subjects = SubjectWatch(self._file_of)
         self._ready = self._subjects.new_actors()
-        self._variables = None if plan.short_run or plan.load else VariableWatch(self._trial.allow)
+        self._variables: VariableWatch | None = None
         self._variables_due_ns = sim.now_ns + SECOND_NS
         sim.after = self._look if self._invariants else None
         self._wrong: TrialEnd | None = None
@@ -465,6 +465,8 @@ class TrialRun:
         if self._plan.load is not None:
             self._go_without_faults(self._plan.load)
             return
+        if not self._plan.short_run:  # not earlier, since the guard replaces the variables that hold a clock
+            self._variables = VariableWatch(self._trial.allow)
         self._start()
         self._endure()
         self._recover()
