@@ -58,8 +58,8 @@ class NamespaceHead(msgspec.Struct, frozen=True, array_like=True, tag=0):
     lag_ends_ns: int = 0
 
 
-_FIELDS_OF_0_3 = NamespaceHead.__struct_fields__.index("sharing")
-_FIELDS_OF_0_4 = NamespaceHead.__struct_fields__.index("era")
+_FIELDS_BEFORE_SHARING = NamespaceHead.__struct_fields__.index("sharing")
+_FIELDS_BEFORE_IDS = NamespaceHead.__struct_fields__.index("era")
 
 
 class PutsPart(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -155,7 +155,7 @@ def _encode_head(head: NamespaceHead) -> bytes:
     """Encode a head. Until an upgrade its fields are left out, so that older replicas have the same digest."""
     if head.era:
         return encode(head)
-    count = _FIELDS_OF_0_3 if head.sharing is Sharing.UNKNOWN else _FIELDS_OF_0_4
+    count = _FIELDS_BEFORE_SHARING if head.sharing is Sharing.UNKNOWN else _FIELDS_BEFORE_IDS
     return encode((head.__struct_config__.tag, *msgspec.structs.astuple(head)[:count]))
 
 
