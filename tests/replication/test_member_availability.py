@@ -63,7 +63,7 @@ def test_a_member_without_a_group_refuses_clients_and_operators_and_ignores_peer
     assert virtual.ask(PEER, GiveUpState()) is None
     assert virtual.actor(PEER)._member_parts.log_service.reads.begin_barrier(1) is False
     with pytest.raises(NotLeader, match="no group yet"):
-        virtual.actor(PEER).ask_leader()
+        virtual.actor(PEER)._member_parts.log_service.reads.question_for_leader()
     virtual.kernel(PEER).times_handlers = True  # as for metrics
     assert virtual.inspect(PEER)["actors"][0]["lags"] == {}
 

@@ -32,7 +32,7 @@ class Leader:
     core = SimpleNamespace(leadership=1)
     after = staticmethod(ignore)
     on_events = staticmethod(ignore)
-    _cell = SimpleNamespace(witness=None)
+    _cell = SimpleNamespace(name="kv/0", witness=None)
     log = SimpleNamespace(error=ignore)
     _member_parts = SimpleNamespace(identity_file=SimpleNamespace(known=PeerMemory(1)), disk_space=None, roster=None)
 

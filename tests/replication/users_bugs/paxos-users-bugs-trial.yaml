@@ -28,3 +28,4 @@ sim:
   judges:
     [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases]
   settles: [paxos.agree, kv.leases_end]
+  allow: [CarelessStore.snapshot(), CarelessStore.unwatch()]  # they raise on purpose
