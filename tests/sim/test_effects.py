@@ -237,6 +237,7 @@ def test_the_finally_of_a_handler_that_never_ends_is_guarded(project, is_killed)
     with Simulated(1) as stage:
         stage.tell(stage.add("shop", shop), shop.order())
         stage.run(1)
+        stage.allow_failures("order()")  # it outlasts the test
         if is_killed:
             stage.kill("shop")
     del stage

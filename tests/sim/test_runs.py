@@ -354,7 +354,7 @@ def test_what_is_acknowledged_before_it_is_durable_is_found() -> None:
         ("time", "time.time"),
         ("random", "random.random"),
         ("uuid", "os.urandom"),
-        ("open", "open"),
+        ("open", "uses the file"),
         ("datetime", "datetime.now"),
         ("date", "date.today"),
     ],

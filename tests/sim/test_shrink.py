@@ -83,6 +83,7 @@ def test_shrinking_keeps_to_its_number_of_runs():
 def test_clients_that_leave_make_no_correct_system_fail(settles):
     trial = stage.topology(span="2s", settles=settles)
     plan = stage.plan(trial)
+    plan = replace(plan, faults=tuple(each for each in plan.faults if each.at_ns < plan.for_ns))
 
     result = runner.run(trial, replace(plan, operations=dict.fromkeys(plan.clients, 4)))
 

@@ -51,4 +51,4 @@ class DownLimits:
             raise UserError(
                 f"sim.down: cannot read {limit.recovering!r} of {name}: {roles.described(error)}; `recovering` must "
                 "name an attribute or a property that the actor has after `on_start`"
-            ) from error
+            ) from None  # an error of the topology's file, and no trouble of the run

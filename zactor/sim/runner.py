@@ -391,7 +391,10 @@ class TrialRun:
         self._ready = self._subjects.new_actors()
         self._variables: VariableWatch | None = None
         self._variables_due_ns = sim.now_ns + SECOND_NS
-        sim.after = self._look if self._invariants else None
+        if not plan.short_run:
+            sim.after = self._after_pass
+        elif self._invariants:
+            sim.after = self._look
         self._wrong: TrialEnd | None = None
         sim.listen.append(lambda log: self._seen.hear(*log[1:]))
         if listen is not None:
@@ -607,7 +610,8 @@ class TrialRun:
                 raise TrialEnd("unknown", "the run was stopped at its time limit")
             self._step(min(end_ns, sim.now_ns + STEP_NS))
             if self._variables is not None and sim.now_ns >= self._variables_due_ns:
-                self._look_at_variables(self._variables)
+                self._variables_due_ns = sim.now_ns + SECOND_NS
+                self._variables.look()
 
     def _step(self, end_ns: int) -> None:
         """Let the time pass up to `end_ns`, unless the actors have had too many inputs."""
@@ -690,19 +694,15 @@ class TrialRun:
             rule, because = found
             self._accuse(because, rule)
 
-    def _look_at_variables(self, variables: VariableWatch) -> None:
-        """Find the variables of modules and classes that have changed, and watch who changes these next."""
-
-        def blame(world: ProcessWorld) -> None:
+    def _after_pass(self, world: ProcessWorld) -> None:
+        """Check the invariants, and note whether the process or an invariant has changed a suspected variable."""
+        variables = self._variables if self._variables is not None and self._variables.suspects else None
+        if variables is not None:
             variables.blame(is_node=world.process[:1] != "@")
-            if self._invariants:
-                self._look(world)
-                variables.blame(is_node=False)
-
-        self._variables_due_ns = self._sim.now_ns + SECOND_NS
-        variables.look()
-        usual = self._look if self._invariants else None
-        self._sim.after = blame if variables.suspects else usual
+        if self._invariants:
+            self._look(world)
+        if variables is not None:
+            variables.blame(is_node=False)
 
     def _add_shared_variables(self) -> None:
         """Add the variables that the nodes have changed, if a process has ended and has not lost them."""
