@@ -14,6 +14,7 @@ import msgpack  # type: ignore[import-untyped]
 import msgspec
 
 from zactor.message import MESSAGE_SIZE_MAX
+from zactor.values.text import is_plain_utf8, text_of
 
 from .errors import GatewayError
 
@@ -42,10 +43,15 @@ def malformed(because: object) -> GatewayError:
 def bounded_json(body: bytes) -> bytes:
     """Check the size, depth and number of containers of a JSON body, but not its syntax. Raises `GatewayError`.
 
-    Return the body, or `{}` for an empty body.
+    Return the body in plain UTF-8, or `{}` for an empty body.
     """
     if len(body) > MESSAGE_SIZE_MAX:
         raise too_large()
+    if not is_plain_utf8(body):  # as Windows saves files
+        try:
+            body = text_of(body).encode()
+        except UnicodeError:
+            raise malformed("the body is not JSON: it is not UTF-8") from None
     if len(body) > DEPTH_MAX and body.count(b"[") + body.count(b"{") > DEPTH_MAX:
         # Keep only the brackets outside of strings. Each becomes +1 or -1, and their running sum is the depth.
         unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")

@@ -27,6 +27,11 @@ def text_of(content: bytes, errors: str = "strict") -> str:
     return content.decode(json.detect_encoding(content), errors)
 
 
+def is_plain_utf8(content: bytes) -> bool:
+    """Return whether `text_of` takes a text for UTF-8 without a byte order mark, so that it needs no conversion."""
+    return json.detect_encoding(content) == "utf-8"
+
+
 def decode_text(content: bytes, name: str | Path = "standard input") -> str:
     r"""Decode a user's text file, with `\n` in place of `\r\n`. Raises `UserError` with `name` and the bad line."""
     try:
@@ -54,7 +59,7 @@ def lines_of(lines: Iterable[bytes], name: str) -> Iterator[bytes]:
     """Yield the lines of a text file in plain UTF-8. A file in another form is read whole. Raises `UserError`."""
     rest = iter(lines)
     first = next(rest, b"")
-    if json.detect_encoding(first) == "utf-8":
+    if is_plain_utf8(first):
         yield first
         yield from rest
     else:

@@ -14,6 +14,7 @@ from urllib.parse import parse_qs
 from zactor.servers.http.tokens import hash_of_token, is_token
 from zactor.servers.sidecar import GatewayClient, Rights
 from zactor.units import is_loopback
+from zactor.values.text import text_of
 
 from ..errors import GatewayError
 from .settings import WebSettings
@@ -82,7 +83,7 @@ class WebAdmission:
             return ""
         if b"authorization" in headers:
             scheme, _, token = headers[b"authorization"].partition(b" ")
-            token = token.strip() if scheme.lower() == b"bearer" else b""
+            token = text_of(token.strip(), "replace").encode() if scheme.lower() == b"bearer" else b""
         if not token:
             hint = (
                 "Authorization: Bearer TOKEN; the gateway's operator can create a token with: zactor key new NAME "

@@ -44,7 +44,7 @@ def http(topology):
     [
         ("Greet", '{"name": "né ☂"}', "Hello, né ☂!"),
         ("Greet", "", "Hello, world!"),
-        ("Greet", '{"name": "Windows"}\r\n', "Hello, Windows!"),
+        ("Greet", '\ufeff{"name": "Windows"}\r\n', "Hello, Windows!"),
         (
             "Order",
             '{"items": [{"name": "a"}, {"name": "b", "count": 2.0, "size": "large"}]}',

@@ -188,7 +188,7 @@ def test_a_token_for_the_pool_reaches_its_workers_also_with_a_byte_order_mark():
 
         eventually(lambda: (status(token), status(b"wrong")) == (b"200", b"401"))
         assert status(token, "shop/0") == b"403"
-        assert status(token + b" ") == b"200"
+        assert status(b"\xef\xbb\xbf" + token + b" ") == b"200"  # from a file that Notepad has saved
 
 
 @pytest.mark.extra

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import json
 import os
 import re
 from collections.abc import Callable, Iterable
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from zactor.errors import UserError
 from zactor.system.files import temporary_path
-from zactor.values.text import decode_text
+from zactor.values.text import decode_text, is_plain_utf8
 
 if TYPE_CHECKING:
     import ssl
@@ -122,7 +121,7 @@ def read_certificate(certificate: Path, private_key: Path) -> ssl.SSLContext:
 def _as_utf8(pem: Path) -> contextlib.AbstractContextManager[Path]:
     """Give the path of a PEM file, or of a copy in plain UTF-8 if it has another form: OpenSSL reads no UTF-16."""
     content = pem.read_bytes() if pem.is_file() else b""  # a pipe can be read only once
-    if json.detect_encoding(content) == "utf-8":
+    if is_plain_utf8(content):
         return contextlib.nullcontext(pem)
     return temporary_path(decode_text(content, pem).encode())
 
