@@ -152,7 +152,7 @@ def test_only_a_stored_topology_may_have_the_kind_paxos_replica(tmp_path: Path) 
     stored = msgspec.json.decode(content.replace(b"paxos.proposer", b"paxos.replica"), type=Topology)
 
     assert msgspec.json.encode(stored) == content
-    with pytest.raises(UserError, match=r"there is no kind 'paxos\.replica'"):
+    with pytest.raises(UserError, match=r"there is no kind 'paxos\.replica'\. The kinds are: .* paxos\.proposer, "):
         read(textwrap.dedent(text).replace("paxos.proposer", "paxos.replica"), tmp_path / "t.yaml")
 
 
