@@ -190,6 +190,11 @@ def test_a_launcher_a_node_and_a_client_of_0_8_are_refused(tmp_path_factory: pyt
         zactor, older = installation.zactor, installation.older
         zactor("up -d mixed.yaml")
         installation.install(ROOT)
+        assert names_both_ways(zactor("stop greeter", fails=True).err)
+        zactor("down")
+        installation.install(older)
+        zactor("up -d mixed.yaml")  # the launcher of a second run writes no file that names its version
+        installation.install(ROOT)
 
         assert names_both_ways(zactor("ask greeter Greet name=Ada", fails=True).err)
         assert names_both_ways(zactor("restart greeter", fails=True).err)

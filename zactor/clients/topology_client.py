@@ -122,6 +122,12 @@ class TopologyClient(AsyncClient):
         await asyncio.gather(*(self._why_unreached(silent[host]) for host in untested))
         return [self._blocked[host] for host in sorted(self._blocked)]
 
+    def check_releases(self) -> None:
+        """Raise `UserError` if a process that this client has reached runs a release that is too old."""
+        for link in self._usable_connection().kernel.peers.links.values():
+            if link.refusal:
+                raise UserError(link.refusal)
+
     async def _close(self) -> None:
         if self._joined is not None and self._joined.has_timed_out:
             self._joined.close_s = LATE_CLOSE_S

@@ -53,7 +53,10 @@ class CodeSurvey(msgspec.Struct):
 
 
 def survey_code(home: Home, patience_s: float = PATIENCE_S) -> CodeSurvey:
-    """Ask all processes which code they have loaded. A busy process is asked again, with `patience_s` to answer."""
+    """Ask all processes which code they have loaded. A busy process is asked again, with `patience_s` to answer.
+
+    Raises `UserError` if a process is too old, since a node that is started now could not work beside it.
+    """
 
     async def work() -> CodeSurvey:
         async with TopologyClient(home) as client:
@@ -65,6 +68,7 @@ def survey_code(home: Home, patience_s: float = PATIENCE_S) -> CodeSurvey:
                     answers[process] = await report_of(client, process, patience_s)
 
             await asyncio.gather(*(ask_again(name) for name in answers if answers[name].get("state") in SILENT))
+            client.check_releases()
             reports: dict[str, CodeReport] = {name: each for name, each in answers.items() if "state" not in each}
             unknown = {name: each["state"] for name, each in answers.items() if "state" in each}
             ready = {row["node"] for row in rows if row["state"] == "ready"}
