@@ -27,6 +27,11 @@ NAMES = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob("*.ta
 
 WITH_BACKUPS = [name for name in NAMES if minor_of(name) >= 1]
 
+REPEATED_FORMATS = ("0.0.0+0.9.0", "0.2.0+0.9.0", "0.6.0")
+"""These archives have no format of their own. Each of the nine formats has one archive among the others."""
+
+STATES = [pytest.param(name, marks=[pytest.mark.extra] if name in REPEATED_FORMATS else []) for name in NAMES]
+
 
 class Kept:
     """An unpacked archive, with the checks of its content. `rounds` names the values of each release that wrote it."""
@@ -134,7 +139,7 @@ def test_each_release_has_an_archive() -> None:
     assert set(RELEASES) <= set(NAMES)
 
 
-@pytest.mark.parametrize("kept", NAMES, indirect=True)
+@pytest.mark.parametrize("kept", STATES, indirect=True)
 def test_a_state_opens_whole_and_goes_on(kept: Kept) -> None:
     kept.up()
     kept.check()
@@ -152,6 +157,7 @@ def test_a_state_opens_whole_and_goes_on(kept: Kept) -> None:
     assert kept.zactor("fs get /today -") == "small\n"
 
 
+@pytest.mark.extra(but_every=4)
 @pytest.mark.parametrize("kept", WITH_BACKUPS, indirect=True)
 def test_a_backup_and_an_export_are_restored_whole(kept: Kept) -> None:
     shutil.rmtree(kept.place.folder / ".zactor")
@@ -168,6 +174,7 @@ def _last_run(kept: Kept) -> Path:
     return max((kept.place.folder / ".zactor/kept/runs").iterdir())
 
 
+@pytest.mark.extra(but_every=4)
 @pytest.mark.parametrize("kept", list(RELEASES), indirect=True)
 def test_a_recording_opens_and_a_replay_that_differs_names_its_release(kept: Kept, request) -> None:
     release = request.node.callspec.params["kept"]
