@@ -20,7 +20,6 @@ from zactor.classes.callables import slots_of
 from zactor.classes.class_line import DURABLE_OPTIONS, refused_option
 from zactor.classes.constructors import InitCall
 from zactor.classes.handlers import ASYNC as ASYNC
-from zactor.classes.handlers import INTERLEAVED as INTERLEAVED
 from zactor.classes.handlers import SYNC as SYNC
 from zactor.classes.handlers import WITH_ENVELOPE as WITH_ENVELOPE
 from zactor.classes.handlers import Handler as Handler

@@ -9,7 +9,7 @@ Two rules bind every world. `complete` is never called from inside `begin`. And 
 
 **The classes of operations are a stored format.** A recording has a digest of each operation, made from the name of its
 class and from its fields (`zactor.recording.values.operation_digest`). After a rename, each older recording would
-differ in a replay. `tests/compatibility/test_operation_digests.py` pins the digests.
+differ in a replay. `tests/recording/test_operation_digests.py` pins the digests.
 """
 
 from __future__ import annotations

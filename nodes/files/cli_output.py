@@ -81,7 +81,7 @@ def json_of(item: Stat) -> dict[str, Any]:
         found["checksum"] = f"{item.checksum:08x}"
     if item.kind == "link":
         found["target"] = item.target
-    if item.id:  # older metadata servers have none
+    if item.id:  # a file system has no ids until `AllowIds`
         found["id"] = item.id
     if item.links > 1:
         found["links"] = item.links

@@ -838,8 +838,7 @@ class GetKeys(msgspec.Struct, frozen=True, array_like=True, tag="keys"):
     """List the keys below a folder that begin with `prefix` and follow `after`, as S3 does. Answer: `Page`.
 
     The name of each item is a whole key (`metaserver/keyorder.py`). Keys that have `delimiter` after the prefix are
-    listed once for each group, as an implied folder whose name ends with the delimiter. Without `is_complete`,
-    long keys and escaped names (`escaping.py`) are left out, since older clients cannot show them.
+    listed once for each group, as an implied folder whose name ends with the delimiter.
     """
 
     path: Path
@@ -847,7 +846,7 @@ class GetKeys(msgspec.Struct, frozen=True, array_like=True, tag="keys"):
     after: bytes = b""
     delimiter: bytes = b""
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_SIZE_MAX)] = PAGE_SIZE_MAX
-    is_complete: bool = False
+    is_complete: bool = True  # only zactor 0.9.0 reads this; without it, that release leaves out some keys
 
 
 class GetSpace(msgspec.Struct, frozen=True, array_like=True, tag="space"):

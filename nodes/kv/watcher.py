@@ -52,7 +52,7 @@ class Watcher:
         while True:
             answer = await self._ask(len(gathered), at_least, wait_s)
             if not isinstance(answer, op.RevisionPart):
-                break  # an older replica answers with the whole revision, also after parts
+                break
             gathered += answer.items
             at_least = max(at_least, self.start)
             if not answer.more:

@@ -35,7 +35,6 @@ from zactor.launchers.faults import RunFaults
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.launchers.local import HOST_LOST, Engine
 from zactor.launchers.process_state import ABANDONED_FILE, STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome
-from zactor.launchers.process_state import STOP_S as STOP_S
 from zactor.launchers.releases.running import RunningCode
 from zactor.launchers.run_log import LAUNCHER as LAUNCHER
 from zactor.launchers.run_log import LOG as LOG

@@ -495,7 +495,7 @@ class FilesClient:
         If a file name has control characters or invalid UTF-8, its key has Unicode private-use characters in their
         place. zactor's S3 gateway shows such names in the same way.
         """
-        query = GetKeys(path, prefix.encode(), after.encode(), delimiter.encode(), limit, is_complete=True)
+        query = GetKeys(path, prefix.encode(), after.encode(), delimiter.encode(), limit)
         return await self._metadata.query(query, Page)
 
     async def mkdir(self, path: str, parents: bool = False, mode: int = 0o755) -> None:

@@ -22,7 +22,7 @@ from ..messages import BUCKETS, bucket_of
 from .namespace import Namespace
 
 ASK_HEALTH = encode(("health",))
-"""The body of the `Query` whose answer is `Health`. An older metadata server refuses this query."""
+"""The body of the `Query` whose answer is `Health`."""
 
 NEARLY_USED = 0.9
 """The used fraction of a server's capacity from which on the server warns."""

@@ -10,7 +10,6 @@ and `a/x`, since '-' and '.' sort before '/'. So a walk holds each folder back u
 from __future__ import annotations
 
 import heapq
-import re
 from collections.abc import Iterator
 
 from ..messages import NotAFolder
@@ -19,17 +18,11 @@ from ..paths import NAME_SIZE_MAX, PATH_SIZE_MAX
 from .tables import NAME_AT, Tables, key_of
 from .tree import NameTree, former_stat
 
-KEY_SIZE_MAX = 1_024
-"""The most bytes of a new key, as in S3."""
-
 BEHIND = b"\xff"
 """A byte that no UTF-8 text has. So `prefix + BEHIND` sorts after all keys that begin with `prefix`."""
 
 _LONGEST_KEY = PATH_SIZE_MAX + NAME_SIZE_MAX + 1
 """The most bytes of any listed key: a name and its slash, in the deepest folder that a path reaches."""
-
-_SPELLED = re.compile(rb"\xf3[\xb0-\xbf]|\xf4")
-"""Finds, in UTF-8, a character of the two private planes, and so a name that `escaping.py` has escaped."""
 
 
 def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
@@ -42,7 +35,7 @@ def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
     delimiter = query.delimiter
     items: list[Stat] = []
     # `after + b"\0"` is the first key that sorts behind `after`.
-    keys = _keys(tree.tables, top, max(prefix[:_LONGEST_KEY], after + b"\0"), query.is_complete)
+    keys = _keys(tree.tables, top, max(prefix[:_LONGEST_KEY], after + b"\0"))
     while len(items) <= query.limit:  # an item beyond the limit shows that there are more
         found = next(keys, None)
         if found is None:
@@ -53,7 +46,7 @@ def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
         end = key.find(delimiter, len(prefix)) if delimiter else -1
         if end >= 0:  # list the key's group once, and skip the group's other keys
             common = key[: end + len(delimiter)]
-            keys = _keys(tree.tables, top, common + BEHIND, query.is_complete)
+            keys = _keys(tree.tables, top, common + BEHIND)
             if common > after:  # else an earlier page has listed the group
                 name = common.decode(errors="replace")
                 group = Stat(name, top, "folder", size=0, mode=0, mtime_ns=0, is_implied=True)
@@ -63,7 +56,7 @@ def page_of_keys(tree: NameTree, query: GetKeys) -> Page:
     return tree.bounded_page(items[: query.limit], more=len(items) > query.limit)
 
 
-def _keys(tables: Tables, top: int, start: bytes, is_complete: bool) -> Iterator[tuple[bytes, int]]:
+def _keys(tables: Tables, top: int, start: bytes) -> Iterator[tuple[bytes, int]]:
     """Yield the keys below the folder `top` from `start` on, in order, each with its inode.
 
     Renames can move a folder deeper than any path reaches. Then the folder's key stands for all keys within.
@@ -73,8 +66,6 @@ def _keys(tables: Tables, top: int, start: bytes, is_complete: bool) -> Iterator
         above, entries = stack[-1]
         for name, inode in entries:
             key = above + name
-            if not is_complete and (len(key) > KEY_SIZE_MAX or _SPELLED.search(name)):
-                continue
             if inode in tables.read_only and top not in tables.read_only:  # the root does not show the snapshots
                 continue
             folder = tables.folders.get(inode) if len(key) <= PATH_SIZE_MAX else None

@@ -8,9 +8,9 @@ worth a join. A join is a put by the leader, in session 0. No byte passes throug
     CopyChunk    to the other servers
     CommitJoin   in the log: the new chunk replaces the ranges, in whichever version the file has by then
 
-Whole chunks go by `JoinChunks`, which older file servers know. Until `AllowFormat` the changes in the log are `Begin`
-and `MergeParts`. A join that fails, or whose leader is replaced, leaves an open put. The next `look` of any leader
-abandons that put. While the servers lack room, the joins of `reclaiming.py` go first.
+Whole chunks go by `JoinChunks`. Until `AllowFormat` the changes in the log are `Begin` and `MergeParts`. A join that
+fails, or whose leader is replaced, leaves an open put. The next `look` of any leader abandons that put. While the
+servers lack room, the joins of `reclaiming.py` go first.
 """
 
 from __future__ import annotations

@@ -16,10 +16,12 @@ import msgspec
 
 from ..escaping import spell, unspell
 from ..messages import BadPath
-from ..metaserver.keyorder import KEY_SIZE_MAX
 from ..paths import split
 from .documents import can_show
 from .errors import S3Error, bad_argument
+
+KEY_SIZE_MAX = 1_024
+"""The most bytes of a new key, as in S3."""
 
 _RANGE = re.compile(r"(?i:bytes)=[ \t,]*([0-9]*)-([0-9]*)[ \t,]*")
 _NUMBER = re.compile(r"[0-9]{1,18}")

@@ -37,14 +37,11 @@ def test_a_way_ends_at_a_file_and_lists_a_small_folder_if_that_is_wanted(machine
     assert way("d") == (1, None)
 
 
-def test_an_older_client_is_shown_no_long_and_no_escaped_keys(machine, monkeypatch) -> None:
-    monkeypatch.setattr(keyorder, "KEY_SIZE_MAX", 3)
+def test_keys_include_escaped_names_and_only_a_folder_has_keys(machine) -> None:
     names = ["abc", "abcd", "\U000f0001"]
     machine.all(*[op.Create(f"/{name}") for name in names])
-    assert (machine.keys(), machine.keys(is_complete=True)) == (["abc"], names)
 
-    monkeypatch.setattr(keyorder, "KEY_SIZE_MAX", 4)
-    assert machine.keys() == ["abc", "abcd"]
+    assert machine.keys() == names
     with pytest.raises(NotAFolder):
         machine.ask(op.GetKeys("/abc"))
 

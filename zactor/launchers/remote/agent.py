@@ -6,7 +6,7 @@ computer (`local.py`), and the processes end with the agent. `protocol.py` has t
 
 Some names come from the protocol and from stored files:
 
-- `hand` is an older word for the agent.
+- `hand` means the agent.
 - `take` is a launcher's epoch. Each takeover has a higher one, and the agent obeys the highest.
 - `greet` is a launcher's `AgentHello`, and `met` is the agent's answer, an `AgentWelcome`.
 - `order.code` is the digest that names a set of shipped source files. `state.code` lists the sets that this host has.

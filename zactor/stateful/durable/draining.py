@@ -213,7 +213,7 @@ class NodeSteps:
         asked.notify = lambda done: self._heard(name, done)
 
     def _heard(self, name: str, asked: Wait) -> None:
-        """Go on asking a process that drains. A process that is gone or older fails the ask."""
+        """Go on asking a process that drains. A process that is gone fails the ask."""
         assert self._awaited is not None, "`advance` has begun to ask"
         state = IDLE if asked.error is not None else asked.value
         may_stop_soon = state == RUNNING and self._kernel.world.now_ns() < self._stop_ns + TOGETHER_NS
