@@ -127,6 +127,28 @@ def test_a_message_within_a_process_fails_the_test(how, found):
     assert found in verdict(play)
 
 
+@pytest.mark.parametrize("event", ["wrong_type", "on_stop_failed"])
+def test_a_failure_whose_event_the_test_has_read_passes(event):
+    class Parent(Actor):
+        async def on_start(self):
+            child = self.spawn(type("Child", (Actor,), {"on_stop": lambda _self: 1 / 0}), "child")
+            await self.sleep(0.1)
+            self.stop(child)
+
+    def play(stage):
+        stage.add("parent", Parent)
+        stage.add("shop", Shop, process="both")
+        stage.ask(stage.add("clerk", Clerk, process="both"), Pass(how="wrong"))
+        stage.run(1.0)
+        stage.allow_failures(KeyError, "shop")
+        assert stage.logged(event)
+
+    said = verdict(play)
+
+    assert "1 failure not reported" in said
+    assert ("wrong_type" in said) == (event != "wrong_type")
+
+
 def test_an_actor_is_an_asker_too():
     def play(stage):
         stage.add("shop", Shop)

@@ -71,14 +71,16 @@ class StageAccount:
 def _tells_of(trouble: Trouble, text: str, is_error: bool) -> bool:
     """Return whether a text has the trouble's name, such as its class, beside its node or its detail.
 
-    An exception is also known by a long detail alone, since an actor may pass on its text without its class. The error
+    A trouble is also known by a long detail alone, since an actor may pass on its text without its name. The error
     of an ask also stands for a trouble of its target that is no exception, such as a dead letter.
     """
     has_name = trouble.allow[0].rpartition(".")[2] in text
     has_detail = bool(trouble.detail) and trouble.detail.removesuffix("...") in text
     has_source = node_of(trouble.actor) in text or has_detail
+    if trouble.has_happened and has_detail and len(trouble.detail) >= DISTINCT_LENGTH_MIN:
+        return True
     if trouble.sort == "exception":
-        return (has_name and has_source) or (has_detail and len(trouble.detail) >= DISTINCT_LENGTH_MIN)
+        return has_name and has_source
     return trouble.has_happened and has_source and (has_name or is_error)
 
 

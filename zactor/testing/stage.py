@@ -635,7 +635,9 @@ class Stage(RunCalls):
                         f"suggest an endless loop; busiest: {self._busiest()}"
                     )
         if self._escapes:
-            raise SimulationEscape(self._escapes[0])
+            escape = SimulationEscape(self._escapes[0])
+            self._note_error(escape)
+            raise escape
         self._raise_if_broken()
 
     def _raise_if_broken(self) -> None:
@@ -784,10 +786,9 @@ class Stage(RunCalls):
 
     def _note_error(self, error: BaseException) -> None:
         """Note that the test has got an error. The trouble behind that error then fails nothing."""
-        if not isinstance(error, Refused):
-            text = f"{type(error).__name__}: {error}"
-            self._unasked.note_seen(str(error))
-            self._account.note_seen(text, is_error=True)
+        self._unasked.note_seen(str(error))
+        # A refusal stands only for a trouble that its text tells of, as that of a parked run does.
+        self._account.note_seen(f"{type(error).__name__}: {error}", is_error=not isinstance(error, Refused))
 
     def expect_failure(self, kind: FailureKind = Exception, node: Any = None, within: TimeSpan = 3.0) -> str:
         """Wait for a handler to raise an exception that no caller receives, and return the error message.

@@ -35,7 +35,16 @@ class UnaskedFailure(NamedTuple):
 
     def is_in(self, text: str) -> bool:
         """Return whether the text of an error or of a log event tells of this failure."""
-        return self.text in text or is_parked_text(text, self.actor)
+        if self.text in text or is_parked_text(text, self.actor):
+            return True
+        source = self.actor.partition(":")[0]  # the shard of an entity logs for it
+        return text.startswith(source) and any(each in text for each in self._logged_parts())
+
+    def _logged_parts(self) -> tuple[str, ...]:
+        """Return the parts by which a log event tells of this failure: the error and its traceback, or the reason."""
+        if self.traceback:
+            return self.text.partition(": ")[2], self.traceback
+        return (self.text.rpartition(": ")[2],)
 
     def fits(self, kind: FailureKind, node: str | None) -> bool:
         """Return whether the failure is of that kind, and of that node or its replicas, entities or children."""

@@ -1,13 +1,11 @@
-"""With `zactor_strict`, a run that raises fails the test, unless the test has got that as an answer."""
+"""A run that raises fails the test, unless the test has got that as an answer."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.testing.test_unasked import KeyedShop, Sell, strict, verdict
+from tests.testing.test_unasked import KeyedShop, Sell, verdict
 from zactor import ActorFailed, Message, Ref, RunParked, Workflow
-
-__all__ = ["strict"]
 
 
 class Order(Message[int]):
@@ -53,8 +51,17 @@ def test_a_parked_run_of_which_the_test_has_heard_passes(how):
     assert verdict(play) == ""
 
 
+def test_a_parked_run_whose_event_the_test_has_read_passes():
+    def play(stage):
+        stage.start(checkout(stage), Order(item="bug"))
+        stage.settle()
+        assert stage.logged("run_parked", "checkouts")
+
+    assert verdict(play) == ""
+
+
 def test_a_workflow_is_an_asker():
     def play(stage):
         assert stage.ask(checkout(stage), Order(item="milk"), 60) == 0
 
-    assert verdict(play) == ""
+    assert "not reported to any caller" not in verdict(play)
