@@ -20,6 +20,7 @@ from zactor.kernel.caller import watch_inputs, watch_results
 from zactor.kernel.cell import WITHDRAWN, Cell, Mail, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.hooks import InputPlace
+from zactor.kernel.queries.holdings import all_publications, all_timers
 from zactor.kernel.scheduler import Kernel
 from zactor.kernel.streaming.stream_reader import StreamInflow
 from zactor.kernel.topics.publishing import Reach
@@ -191,7 +192,7 @@ class OutcomeWitness(KernelWitness):
 
     def silent_paths(self, began_s: float, half_s: float, ended_s: float) -> Iterator[Trouble]:
         """Yield a remark for each message of the user that a node got only in the first half of the clients' time."""
-        timers = (each for kernel in self._kernels for each in kernel.waits.set_timers(len(kernel.waits.heap)))
+        timers = (each for kernel in self._kernels for each in all_timers(kernel))
         planned = {(node_of(cell.name), timer_name(message)) for cell, message, _ in timers}
         for (node, message), traffic in self._traffic.items():
             interval_s = (traffic.last_s - began_s) / traffic.count
@@ -224,12 +225,11 @@ class OutcomeWitness(KernelWitness):
     def _publications(self) -> Iterator[tuple[WorkSort, Reach]]:
         """Yield what the nodes have published. A shipped kind publishes its own messages for whoever may want them."""
         for kernel in self._kernels:
-            for name in kernel.cells:
-                for reach in kernel.publishing.reach_of(name, KEYS_MAX):
-                    if not is_own_module(reach.kind.__module__):
-                        message = reach.kind.__name__
-                        what = f"{message} on {node_of(name)}.{reach.topic} reached a subscriber"
-                        yield WorkSort(node_of(name), what, message), reach
+            for name, reach in all_publications(kernel, KEYS_MAX):
+                if not is_own_module(reach.kind.__module__):
+                    message = reach.kind.__name__
+                    what = f"{message} on {node_of(name)}.{reach.topic} reached a subscriber"
+                    yield WorkSort(node_of(name), what, message), reach
 
 
 def _add_good(found: dict[WorkSort, _Ends], sort: WorkSort, at_s: float) -> None:

@@ -16,6 +16,7 @@ from zactor.errors import is_own_module
 from zactor.kernel.actors.waits import timer_name
 from zactor.kernel.cell import Cell, Task
 from zactor.kernel.envelopes import shown_name
+from zactor.kernel.queries.holdings import all_timers, awaited_streams, generator_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 from zactor.system.stacks import suspended_calls
@@ -55,7 +56,7 @@ def holdings_of(kernels: Iterable[Kernel]) -> Counter[Holding]:
     """Count all that the actors of some kernels hold."""
     found: Counter[Holding] = Counter()
     for kernel in kernels:
-        for cell, message, _ in kernel.waits.set_timers(len(kernel.waits.heap)):
+        for cell, message, _ in all_timers(kernel):
             name = timer_name(message)
             # A durable timer that is far ahead is data, such as the end of a reservation.
             is_stored = cell.durable is not None and name not in (cell.firings or ())
@@ -101,8 +102,7 @@ def growing(first: Inventory, half: Inventory, last: Inventory) -> Iterator[Trou
 def unfinished_in(kernels: Iterable[Kernel]) -> dict[tuple[str, str, int], Trouble]:
     """Describe the messages that wait and the handlers that are no loops, each by its sort, actor and id."""
     kernels = list(kernels)
-    inflows = ((kernel, each) for kernel in kernels for each in kernel.streams.inflows.values())
-    read = {each.wait.id for kernel, each in inflows if each.wanted_token in kernel.pending}  # their readers count
+    read = {each for kernel in kernels for each in awaited_streams(kernel)}  # their readers count
     found = {}
     for cell in (cell for kernel in kernels for cell in kernel.cells.values()):
         for task in cell.tasks or ():
@@ -121,7 +121,7 @@ def _is_for_client(task: Task) -> bool:
 
 
 def _open_handler(cell: Cell, task: Task) -> Trouble:
-    generator = cell.kernel.streams.generator_for(task.mail)
+    generator = generator_of(task)
     calls = suspended_calls(generator or task.coroutine)
     name = message_name(task.mail.message)
     work = f"{'handler' if generator is None else 'stream'} of {name}"
