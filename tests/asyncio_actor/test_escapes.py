@@ -121,6 +121,7 @@ def test_an_error_within_a_library_names_the_library_s_line_and_the_user_s(insta
             await importlib.import_module("leaky").work()
 
     install("max([])")
+    monkeypatch.setattr("zactor.testing.unasked.is_strict", False)  # its traceback would come before the account
     places = r"in work\(\) \(__init__.py:7\), called from \S+main\(\) \(test_escapes.py:\d+\)"
 
     with pytest.raises(AssertionError, match=places), Simulated(1) as stage:  # noqa: PT012

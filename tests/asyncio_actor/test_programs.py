@@ -333,6 +333,7 @@ def test_a_gather_or_a_thread_that_is_awaited_or_cancelled_is_no_trouble(hosts):
 
 @pytest.mark.parametrize("on_start", [lambda _self: None, lambda self: _start_slowly(self)])
 def test_an_on_start_that_does_not_start_main_fails(simulated, on_start):
+    simulated.allow_failures("has not become ready", "a")
     simulated.add("a", type("Forgetful", (AsyncioActor,), {"on_start": on_start}))
 
     assert "call super().on_start()" in simulated.expect_failure(RuntimeError, "a")

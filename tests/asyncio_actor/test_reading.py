@@ -130,9 +130,9 @@ def test_a_story_and_a_trace_show_the_packets_and_their_faults_and_nothing_of_th
 @pytest.mark.costly
 def test_the_names_of_packets_are_the_cues_of_both_adversaries(folder):
     topology = read.load(folder / "plain.yaml")
-    light_runs = LightRuns(topology, runner.plan_of(topology, 1))
+    light_runs = LightRuns(topology, runner.plan_of(topology, 1), 1500)
 
-    light = [light_runs.run(number, starts_calmly=True) for number in range(1, 6)]
+    light = [light_runs.run(number) for number in range(1, 6)]
     storms = [run_short(topology, 1, number, 500, sets_up=True) for number in range(1, 3)]
 
     for runs in (light, storms):

@@ -162,6 +162,7 @@ def test_a_form_works_or_is_refused(virtual: Stage, define: Callable[[Form], Any
         assert answers(virtual, kind, form) == [int(value)] * 2
         assert text in "".join(idle_settings(kind, NodeConfig("node", {}, {}, {})))
     elif sort == "fails":
+        virtual.allow_failures("has not become ready", "node")  # if the form fails at its start
         kind = define(form)
         raised = ""
         try:

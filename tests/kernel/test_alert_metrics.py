@@ -203,6 +203,7 @@ def test_a_failed_hook_counts_under_its_own_name(virtual: Stage) -> None:
             if not virtual.logged("handler_failed"):
                 raise LookupError
 
+    virtual.allow_failures(LookupError, "worker")
     virtual.add("worker", Sloppy)
     virtual.tell("worker", Quick())
     virtual.settle()

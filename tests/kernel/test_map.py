@@ -110,6 +110,7 @@ def test_an_endless_input_is_read_one_window_ahead_and_leaving_cancels_the_rest(
 
 @pytest.mark.parametrize(("goes_on", "got"), [(True, [1, "ActorFailed", 2]), (False, [1])])
 def test_a_failure_is_raised_in_its_place_or_yielded(virtual, goes_on, got):
+    virtual.allow_failures(ZeroDivisionError)
     driver, _ = begin(virtual, [Task(number=n) for n in (1, 0, 2)], return_exceptions=goes_on)
     virtual.run(1)
 

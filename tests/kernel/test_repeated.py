@@ -85,6 +85,7 @@ def stopped_with_messages_in_the_outbox(stage, send):
 
 
 def stopped_actor(stage, send):
+    stage.allow_failures("has not become ready", "far")  # the launcher knows nothing of this stop
     kernel = stage.kernel("far")
     kernel.direct(kernel.cells["far"], "stop", "enough")
     stage.run(0.1)
@@ -111,6 +112,7 @@ def test_only_a_repeated_message_is_no_loss_when_its_receiver_is_away(simulated,
 
 
 def test_a_repeated_message_that_no_handler_knows_is_a_dead_letter(simulated):
+    simulated.allow_failures("Beat", "far")
     simulated.add("far", Stranger)
     simulated.add("near", Sender, target="far")
 

@@ -107,6 +107,7 @@ def test_it_outlasts_a_failure_by_another_message_and_is_replayed() -> None:
 
 @pytest.mark.parametrize(("what", "result"), [("refuse", "Refused"), ("fail", "ActorFailed")])
 def test_what_its_own_handler_raised_is_final(virtual: Stage, what: str, result: str) -> None:
+    virtual.allow_failures(RuntimeError, "store")
     virtual.add("asker", Asker, store=virtual.add("store", Store))
 
     assert virtual.ask("asker", Go(what=what)) == result
@@ -114,6 +115,7 @@ def test_what_its_own_handler_raised_is_final(virtual: Stage, what: str, result:
 
 
 def test_it_ends_with_the_last_error_within_the_deadline_that_it_inherits(virtual: Stage) -> None:
+    virtual.allow_failures("Get", "nobody")
     virtual.add("asker", Asker, store="nobody")
 
     assert virtual.ask("asker", Go(), timeout_s=1.0) == "ActorStopped"
@@ -122,6 +124,7 @@ def test_it_ends_with_the_last_error_within_the_deadline_that_it_inherits(virtua
 
 
 def test_it_ends_within_its_own_timeout_if_its_caller_would_wait_longer(virtual: Stage) -> None:
+    virtual.allow_failures("Get", "nobody")
     virtual.add("asker", Asker, store="nobody")
     began_ns = virtual.now_ns
 
@@ -130,6 +133,7 @@ def test_it_ends_within_its_own_timeout_if_its_caller_would_wait_longer(virtual:
 
 
 def test_it_ends_when_its_handler_is_cancelled(virtual: Stage) -> None:
+    virtual.allow_failures("Get", "nobody")
     virtual.add("asker", Asker, store="nobody")
     answer = virtual.start_ask("asker", Go())
     virtual.run(0.1)

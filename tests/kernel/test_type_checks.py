@@ -111,17 +111,20 @@ KINDS = [Stock, DurableStock, pytest.param(KeyedStock, marks=pytest.mark.platfor
 class TestBetweenProcesses:
     @pytest.mark.parametrize("how", ["tell", "send"])
     def test_a_wrong_field_reaches_no_handler(self, virtual, kind, how):
+        virtual.allow_failures("Put", "stock")
         target = open_shop(virtual, kind, "apart")
 
         assert virtual.ask("shop", Halve(pieces=4, how=how, target=target)) == "2"
         assert virtual.ask("shop", Halve(pieces=5, how=how, target=target)) == "2"
 
     def test_an_asker_hears_of_its_wrong_field(self, virtual, kind):
+        virtual.allow_failures("Put", "stock")
         target = open_shop(virtual, kind, "apart")
 
         assert "Expected `int`, got `float`" in virtual.ask("shop", Halve(pieces=5, how="ask", target=target))
 
     def test_a_forgotten_return_fails_the_ask(self, virtual, kind):
+        virtual.allow_failures("Price", "stock")
         target = open_shop(virtual, kind, "apart")
 
         assert virtual.ask("shop", Lookup(item="tea", target=target)) == "250"
@@ -147,6 +150,7 @@ class TestWithinAProcess:
         assert [fields["answer_to"] for fields in virtual.logged("wrong_type")] == ["Price"]
 
     def test_an_unhandled_message_names_only_the_handlers_of_the_class(self, virtual, kind):
+        virtual.allow_failures("Lookup", "stock")
         target = open_shop(virtual, kind)
         wait = virtual.actor("shop").ask(Ref(target), Lookup(item="tea"))
         virtual.run(1)
@@ -156,6 +160,7 @@ class TestWithinAProcess:
 
 @pytest.mark.parametrize(("process", "pieces", "dead"), [("both", "4.5", {}), ("apart", "2", {"undecodable": 1})])
 def test_a_wrong_field_reaches_only_a_subscriber_in_the_same_process(virtual, process, pieces, dead):
+    virtual.allow_failures("Put")
     open_shop(virtual, process=process)
     virtual.subscribe("stock", "shop.puts")
     virtual.run(0.1)

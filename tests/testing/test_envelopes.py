@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from zactor import Actor, Message, Ref, Refused, Secret, Unhandled, Workflow, on, start_of
+from zactor import Actor, ActorFailed, Message, Ref, Refused, Secret, Unhandled, Workflow, on, start_of
 from zactor.testing import Stage
 
 pytestmark = pytest.mark.platform
@@ -84,6 +84,7 @@ def test_a_story_has_the_messages_answers_and_errors_of_a_run(virtual: Stage, it
 
 
 def test_a_failure_names_the_message_that_a_workflow_has_asked(virtual: Stage) -> None:
+    virtual.allow_failures(ActorFailed, "checkouts")
     story_of(virtual, "poison")
 
     assert virtual.logged("handler_failed", "stock")[0]["message"] == "Reserve(item='poison')"

@@ -32,6 +32,7 @@ def run_once(in_step):
 
 @pytest.mark.parametrize(("in_step", "error"), [(True, "NotStorable"), (False, "Unkeepable")])
 def test_a_value_that_cannot_be_stored_is_reported(in_step, error, monkeypatch):
+    monkeypatch.setattr("zactor.testing.unasked.is_strict", False)  # its report would come before the account
 
     with pytest.raises(AssertionError, match=f"locks:1 raised {error}"):
         run_once(in_step)

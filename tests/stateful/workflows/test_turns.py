@@ -115,7 +115,7 @@ def test_a_row_has_the_function_of_a_step_once_and_a_type_only_for_a_declared_re
 
     execution, turn = begun(calls)
     *commands, _mark = turn.commands
-    functions = ["", f"{charge.__module__}.", "=", "builtins.", "", f"{GetStatus.__module__}:GetStatus"]
+    functions = ["", f"{charge.__module__}.", "=", "builtins.", "", "zactor.workflows.messages:GetStatus"]
     assert [each.function for each in commands] == functions
     assert [each.result_type and True for each in commands] == [None, True, True, 0, True, True]
     assert (commands[1].arguments, list(execution.open)) == (commands[2].arguments, [1, 2, 3, 4, 5])
