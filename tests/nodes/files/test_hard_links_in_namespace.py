@@ -232,7 +232,7 @@ def test_a_scan_of_some_buckets_finds_a_linked_chunk_once_and_no_other(machine) 
     assert [each.chunk for each in found.chunks] == machine.chunks("/a")
 
 
-def test_an_older_mount_is_told_that_a_name_is_missing(machine) -> None:
+def test_a_mount_is_told_that_a_name_is_missing(machine) -> None:
     assert machine.ask(op.GetEntry(0, ROOT, "none")).stat is None
     assert machine.ask(op.GetWay(0, ROOT, "d/none")).steps[-1].stat is None
 
