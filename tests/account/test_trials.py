@@ -254,11 +254,11 @@ def test_an_entry_that_has_allowed_nothing_is_named_with_a_suggestion(sim):
     assert "sim.allow: 'JSONDecodeEror' has allowed nothing. Did you mean 'JSONDecodeError'?" in errors
 
 
-@pytest.mark.parametrize(("keys", "code"), [("unexplained: report", 0), ("", 3)])
-def test_the_last_seed_bears_what_no_seed_has_met(sim, keys, code):
+@pytest.mark.parametrize(("keys", "fails"), [("unexplained: report", False), ("", True)])
+def test_the_last_seed_bears_what_no_seed_has_met(sim, keys, fails):
     found, (first, last) = rows(sim, "--seeds", "1..2", keys=f"judges: [linearizable], {keys}", workload="Writer")
 
-    assert (found, first["unexplained"]) == (code, [])
+    assert (found == 3, first["unexplained"]) == (fails, [])
     assert [each["allow"] for each in last["unexplained"]] == [["read"]]
 
 

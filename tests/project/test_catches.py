@@ -1,4 +1,4 @@
-"""No catch in the code that runs actors hides a user's exception from the witness: see `zactor/kernel/user_code.py`."""
+"""No catch in the code that runs actors hides a user's exception from the witness: see `user_code.py` of the kernel."""
 
 from __future__ import annotations
 
@@ -69,7 +69,9 @@ def test_each_catch_goes_through_the_door_or_has_a_reason():
 
 
 def test_only_the_door_tells_a_witness_of_an_exception():
-    assert [file for file, text in sources().items() if "witness.raised(" in text] == ["zactor/kernel/user_code.py"]
+    assert [file for file, text in sources().items() if "witness.raised(" in text] == [
+        "zactor/kernel/actors/user_code.py"
+    ]
 
 
 @pytest.mark.parametrize(

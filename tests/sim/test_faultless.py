@@ -64,6 +64,11 @@ class Back(Actor):
             yield 1
             await self.sleep(5)
 
+    @method
+    def forget(self) -> None:
+        self.laters = [*getattr(self, "laters", ()), self.later()]
+        return self.laters[-1]
+
     @on
     def sold(self, message: Sale) -> None:
         pass
@@ -111,6 +116,25 @@ class Front(Actor):
 
     async def hedge(self) -> None:
         self.cancel(self.ask(self.back, Back.work(span_s=1)))
+
+    @method
+    def echo(self) -> None:
+        for _ in range(self.served):
+            self.tell(self.back, Back.work(span_s=0))
+        self.after(0.5, Front.echo())
+
+    def child(self):
+        self.kept = self.kept or [self.spawn(Back)]
+        return self.kept[0]
+
+    @method
+    async def push(self) -> None:
+        try:
+            await self.ask(self.back, Back.work(span_s=0), timeout_s=0.1)
+        except Failure:
+            return
+        self.kept.clear()
+        self.after(0.2, Front.push())
 
     async def tell_stopped(self) -> None:
         child = self.spawn(Back)
@@ -225,6 +249,17 @@ BUGS = {
     "timers stay": ("self.after(3600, Front.tick())", "the timers tick of front grew", "tick"),
     "children stay": ("self.spawn(Back)", "the children Back of front grew", "Back"),
     "loops multiply": ("self.tell(self.ref, Front.loop())", "the handlers loop of front grew", "loop"),
+    "messages multiply": ("n == 1 and self.echo()", "the messages work to back have multiplied", "work"),
+    "asks stay open": (
+        "self.ask(back, Back.forget() if n % 2 else Back.work(span_s=0), 0.1)",
+        "unanswered asks",
+        "forget",
+    ),
+    "an address is stale": (
+        "self.stop(self.child()) if n == 3 else self.tell(self.child(), Back.refuse(does=False))",
+        "which has gone",
+        "refuse",
+    ),
     "asks time out": ("self.ask(back, Back.work(span_s=0.2), timeout_s=0.1)", "no ask of work from front", "work"),
     "asks begin to time out": ("self.ask(back, Back.work(span_s=n / 100), timeout_s=0.1)", "succeeded after", "work"),
     "asks are refused": ("self.ask(back, Back.refuse(does=True))", "no ask of refuse from front", "refuse"),
@@ -349,9 +384,20 @@ def test_what_may_be_meant_stands_under_a_heading_also_for_one_seed(folder, tmp_
     assert zactor(["sim", str(file), "--seed", "2", "--dir", str(tmp_path)]) == 0
 
     heading, grown, silent = capsys.readouterr().out.splitlines()[-3:]
-    assert heading == "without faults, and perhaps meant:"
+    assert heading == "perhaps meant:"
     assert grown.startswith("  front.kept grew from 0 to ")
     assert silent.startswith("  back got no slow after ")
+
+
+def test_what_only_a_fault_leaves_behind_is_named_with_that_fault(folder):
+    topology = load(written(folder, plain("self.kept.append(n) or (n == 1 and self.tell(self.ref, Front.push()))")))
+    passed = runner.SeedResult(seed=1, verdict="ok", events=1, operations=1000)
+
+    result = search(topology, runner.plan_of(topology, 1), passed).result
+
+    assert result.verdict == "ok"
+    assert any(each.what.startswith("after a kill of back, front.kept grew") for each in result.remarks)
+    assert all(each.what.startswith("after ") for each in result.remarks)
 
 
 @pytest.mark.platform

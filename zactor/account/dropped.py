@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from zactor.errors import is_own_file
+from zactor.kernel.actors.user_code import report_raised
 from zactor.kernel.scheduler import turning_cell
-from zactor.kernel.user_code import report_raised
 
 _NEVER_AWAITED = " was never awaited"
 """Python gives this warning no class of its own. zactor's warning of a discarded `self.sleep` has these words, too."""

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 def note_bug(actor: Actor, where: str, error: BaseException) -> None:
     """Tell the witness of the actor's process, if any, that the plugin's method `where` has raised an exception."""
-    from zactor.kernel.user_code import report_raised  # an actor that runs has a kernel
+    from zactor.kernel.actors.user_code import report_raised  # an actor that runs has a kernel
 
     cell = actor._cell
     report_raised(cell.witness, cell.name, where, error)

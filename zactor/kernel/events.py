@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeAlias
 
 from zactor.context import EventWithArguments, with_traceback
 from zactor.errors import class_path
+from zactor.kernel.actors.user_code import report_raised
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tap import digest_of
-from zactor.kernel.user_code import report_raised
 from zactor.message import SEQUENCE_BITS, format_id
 from zactor.tracing.current import outgoing
 from zactor.tracing.w3c import log_fields

@@ -1,7 +1,7 @@
 """Finds the entries of `sim` and `nemesis` that have no effect in any seed, since their names hit nothing.
 
-A passed seed would else seem to cover a fault or a long path that was never there. Earlier releases took such files,
-so these are warnings. The rules for names and sides are those of `Nemesis.processes` and `SteadyPaths`.
+A passed seed would else seem to cover a fault or a long path that was never there. Each such entry is a trouble.
+The rules for names and sides are those of `Nemesis.processes` and `SteadyPaths`.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 The topology starts, and then the clients. Faults come for a while, during which no invariant may break (safety).
 Then all faults are undone, and every client must succeed again within a stated time (liveness). Last, the judges get
-the clients' history. Whatever else goes wrong is in the account of the run. A plan with a `load` has no faults, and the
-course of `faultless/course.py`.
+the clients' history. Whatever else goes wrong is in the account of the run. A plan with a `load` has
+the course of `faultless/course.py`.
 
 Begin with `plan_of`, which draws the faults, and `TrialRun._course`.
 """
@@ -51,7 +51,7 @@ from zactor.sim.departures import Departures
 from zactor.sim.effects import EffectGuard, effects_refused, real_folders_of
 from zactor.sim.escapes import check_libraries, guarded
 from zactor.sim.failure import FailurePlace, OperationEnd, ends_of
-from zactor.sim.faultless.course import ClientLoad, FaultlessCourse
+from zactor.sim.faultless.course import RECOVERED_NS, ClientLoad, FaultlessCourse
 from zactor.sim.faultless.outcomes import OutcomeWitness
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS, Heap
 from zactor.sim.held_open import held_open, modules_in
@@ -112,7 +112,7 @@ class SeedPlan(msgspec.Struct, frozen=True, kw_only=True):
     joins_ns: dict[int, int] = {}  # by client: when it starts, if not at once; at the latest when the faults end
     bounds: dict[str, int] = {}  # the tiny values of internal bounds, by their full names
     stops_clients: bool = False  # whether the clients go at the healing; then only `settles` is checked
-    load: ClientLoad | None = None  # only the run without faults has one
+    load: ClientLoad | None = None  # only the run without faults has one, and those after a single fault
 
 
 class SeedResult(msgspec.Struct, kw_only=True):
@@ -480,10 +480,14 @@ class TrialRun:
         assert isinstance(witness, OutcomeWitness)
         self._sim.listen.append(lambda log: witness.hear(*log[1:]))
         self._start()
+        if self._plan.faults:
+            self._go_on(RECOVERED_NS)
+            self._nemesis.heal()
         course = FaultlessCourse(self._sim, self._seen, witness, self._go_on)
         course.work(load, self._plan.for_ns, self._has_ended)
-        self._end_clients()
-        for trouble in course.rest(self._trial.heal_ns):
+        if not self._plan.faults:
+            self._end_clients()
+        for trouble in course.remarks() if self._plan.faults else course.rest(self._trial.heal_ns):
             self._account.add(trouble)
 
     def _start(self) -> None:
@@ -786,7 +790,7 @@ class TrialRun:
             evidence=self._evidence,
             has_ended=self._has_ended(),
             short_run=self._plan.short_run,
-            is_faultless=self._plan.load is not None,
+            is_faultless=self._plan.load is not None and not self._plan.faults,
         )
 
     # --- the account

@@ -63,7 +63,7 @@ class CampaignAccount:
     def _remark_lines(self) -> Iterator[str]:
         """Yield what the runs without faults have shown, and what may be meant, under its heading."""
         if self._remarks:
-            yield "without faults, and perhaps meant:"
+            yield "perhaps meant:"
         yield from (f"  {each.sentence()}" for each in islice(self._remarks.values(), REMARKS_MAX))
         if len(self._remarks) > REMARKS_MAX:
             yield f"  and {len(self._remarks) - REMARKS_MAX} more, which --json has"

@@ -17,6 +17,7 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import ActorFailed, ActorStopped, Failure, Forbidden, Refused, UserError
+from zactor.kernel.actors.user_code import user_code
 from zactor.kernel.cell import Cell, RemoteAsk
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.envelopes import enclosed
@@ -32,7 +33,6 @@ from zactor.kernel.queries.descriptions import (
     passes_on,
     shown,
 )
-from zactor.kernel.user_code import user_code
 from zactor.kernel.versions import read_answer
 from zactor.message import Message, Opaque, decoder
 from zactor.values.codec import encoded

@@ -54,7 +54,7 @@ def work_of(kernel: Kernel, *, has_activity: bool = False) -> dict[str, ActorWor
         handlers = _open_handlers(cell, calls, streams, now_ns)
         laters = len(cell.laters or ())
         found[cell.name] = ActorWork(handlers, cell.waiting_count(), cell.capacity, shares_of(cell), laters=laters)
-        found[cell.name].open_laters = _open_laters(cell, now_ns)
+        found[cell.name].open_laters = open_laters(cell, now_ns)
     for token, call in calls.items():
         wait = kernel.pending.get(token)
         if call.actor and (wait is None or not wait.is_awaited):
@@ -143,7 +143,7 @@ def _open_handlers(
     return sorted(groups.values(), key=lambda each: not each.is_holding)[:ROWS_MAX]
 
 
-def _open_laters(cell: Cell, now_ns: int) -> list[OpenLaters]:
+def open_laters(cell: Cell, now_ns: int) -> list[OpenLaters]:
     """Describe the asks that the user's handlers have put off. Shipped kinds keep long polls in this way."""
     groups: dict[tuple[str, bool], OpenLaters] = {}
     for ask in islice((cell.laters or {}).values(), COUNTED_MAX if cell.durable is None else 0):

@@ -5,6 +5,9 @@ behind, or work that always fails. `rest.py` and `outcomes.py` have these two ru
 
 Most systems are healthy, and for them the run must be cheap. So the clients' time is doubled only while something looks
 wrong, and a trouble is reported only after the whole time.
+
+A fault may also leave a system in a state that no client notices. So the same course follows single faults, and what
+it finds only then is a remark.
 """
 
 from __future__ import annotations
@@ -14,13 +17,24 @@ from collections.abc import Callable, Iterator
 import msgspec
 from msgspec.structs import replace
 
-from zactor.account.troubles import Trouble
+from zactor.account.troubles import Trouble, node_of
 from zactor.kernel.scheduler import Kernel
 from zactor.sim.faultless.outcomes import OutcomeWitness
-from zactor.sim.faultless.rest import Inventory, growing, holdings_of, unfinished_in
+from zactor.sim.faultless.rest import (
+    PACE_PERCENT_MIN,
+    Inventory,
+    endless_traffic,
+    files_of,
+    growing,
+    holdings_of,
+    quickening,
+    unfinished_in,
+)
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.seen import ClientHistory
+from zactor.sim.targets import FaultTargets
 from zactor.sim.world import Simulation
+from zactor.topology.trials import Fault
 
 FIRST_LOOK_NS = SECOND_NS // 10
 LOOK_NS_MAX = 2 * SECOND_NS
@@ -33,6 +47,12 @@ HALVINGS = 3
 
 WHOLE_EVERY = 10
 """In one of so many seeds the clients work for the whole time in any case, which shows slow leaks and rare work."""
+
+FAULT_NS = SECOND_NS
+RECOVERED_NS = 4 * SECOND_NS
+"""A single fault comes after the first of these times, and lasts as long. The course begins after the second."""
+
+KILLS_MAX = 3
 
 GoOn = Callable[[int, Callable[[], bool] | None], None]
 """Lets so many nanoseconds pass, or fewer once the function returns True."""
@@ -53,6 +73,21 @@ def load_after(seed: int, long_events: int) -> ClientLoad:
     return ClientLoad(max(long_events, EVENTS_MIN), 0 if seed % WHOLE_EVERY == 1 else HALVINGS)
 
 
+def single_faults(targets: FaultTargets) -> Iterator[tuple[str, tuple[Fault, ...]]]:
+    """Yield the name and the faults of each run that shows what a fault leaves behind.
+
+    A kill also erases what an earlier one has left, so each has a run of its own.
+    """
+    victims = {node_of(name): name for name in reversed(targets.nodes)}
+    for name in list(victims.values())[:KILLS_MAX] if "kill" in targets.kinds else ():
+        yield f"a kill of {name}", (Fault(at_ns=FAULT_NS, do="kill", nodes=(name,)),)
+    nodes = tuple(targets.nodes)
+    full = Fault(at_ns=FAULT_NS, do="full_disk", nodes=nodes, for_ns=FAULT_NS)
+    split = (replace(full, do="partition", nodes=(name,), others=nodes, then_cut=True) for name in nodes[:KILLS_MAX])
+    if faults := tuple(each for each in (full, *split) if each.do in targets.kinds and nodes):
+        yield "a partition and full disks", faults
+
+
 class FaultlessCourse:
     """Drives one run without faults. Call `work`, end the clients, and then call `rest`."""
 
@@ -66,6 +101,7 @@ class FaultlessCourse:
         self._began_s = self._now_s()
         self._half_s = self._began_s
         self._ended_s = self._began_s
+        self._quickening: dict[tuple[str, str], int] = {}  # by node and class: the count of the second half
 
     def work(self, load: ClientLoad, for_ns: int, has_ended: Callable[[], bool]) -> None:
         """Let the clients work for two equal spans of time. `has_ended` says whether all of them have returned."""
@@ -79,7 +115,8 @@ class FaultlessCourse:
             self._half_s = self._now_s()
             self._go_on(sim.now_ns - began_ns, has_ended)
             last = self._inventory()
-            if not any(each.sort != "remark" for each in self._findings(last)):
+            self._quickening = quickening(self._first, self._half, last)
+            if not self._quickening and all(each.sort == "remark" for each in self._findings(last)):
                 break
         self._ended_s = self._now_s()
 
@@ -89,8 +126,9 @@ class FaultlessCourse:
         end_ns = sim.now_ns + heal_ns
         look_ns = FIRST_LOOK_NS
         since_ns = dict.fromkeys(unfinished_in(self._kernels()), sim.now_ns)
+        endless = self._endless_traffic(end_ns)
         while True:
-            self._go_on(min(look_ns, end_ns - sim.now_ns), None)
+            self._go_on(max(0, min(look_ns, end_ns - sim.now_ns)), None)
             look_ns = min(2 * look_ns, LOOK_NS_MAX)
             unfinished = unfinished_in(self._kernels())
             has_stayed = not since_ns.keys().isdisjoint(unfinished)
@@ -101,17 +139,37 @@ class FaultlessCourse:
                 break
         late = f" {heal_ns / SECOND_NS:g} s after the clients stopped"
         old = {each.kind: each for key, each in unfinished.items() if sim.now_ns - since_ns[key] >= heal_ns // 2}
-        yield from (replace(each, what=each.what + late) for each in old.values())
+        yield from (replace(each, what=each.what + late) for each in (*old.values(), *endless))
         yield from grown
         yield from self._witness.failing_work(self._half_s)
         yield from self._witness.silent_paths(self._began_s, self._half_s, self._ended_s)
+
+    def remarks(self) -> Iterator[Trouble]:
+        """Yield what looks wrong while the clients work, for a run that has begun with a fault. That needs no rest."""
+        grown = (each for each in growing(self._first, self._half, self._inventory()) if each.sort == "remark")
+        silent = self._witness.silent_paths(0.0, self._half_s, self._ended_s)
+        for each in (*grown, *self._witness.failing_work(self._half_s), *silent):
+            yield replace(each, sort="remark")
+
+    def _endless_traffic(self, end_ns: int) -> list[Trouble]:
+        """Wait while some quickening messages keep their last pace, and return those that do so until `end_ns`."""
+        span_s = self._ended_s - self._half_s
+        going = self._quickening
+        while going and span_s and self._sim.now_ns < end_ns:
+            before = self._witness.message_counts()
+            self._go_on(round(span_s * SECOND_NS), None)
+            came = self._witness.message_counts() - before
+            going = {key: came[key] for key in going if 100 * came[key] >= PACE_PERCENT_MIN * self._quickening[key]}
+        return [endless_traffic(*key, count, span_s) for key, count in going.items()]
 
     def _findings(self, last: Inventory) -> Iterator[Trouble]:
         yield from growing(self._first, self._half, last)
         yield from self._witness.failing_work(self._half_s)
 
     def _inventory(self) -> Inventory:
-        return Inventory(self._history.calls.total(), holdings_of(self._kernels()))
+        files = {key for machine in self._sim.machines.values() for key in machine.files}
+        counts = holdings_of(self._kernels()) + files_of(self._kernels(), files)
+        return Inventory(self._history.calls.total(), counts, self._witness.message_counts())
 
     def _kernels(self) -> list[Kernel]:
         return [world.kernel for name, world in self._sim.processes.items() if world.up and name[0] != "@"]

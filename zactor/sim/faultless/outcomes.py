@@ -7,12 +7,15 @@ faults, work that is tried often and never succeeds is broken, whoever catches t
 from __future__ import annotations
 
 import copy
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from zactor.account.troubles import Trouble, detail_of, node_of
-from zactor.account.witness import KernelWitness, Record, text_of
+from zactor.account.witness import AWAY_REASONS, KernelWitness, Record, text_of
 from zactor.errors import AskTimeout, Refused, is_own_module
 from zactor.judges.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 from zactor.kernel.actors.waits import timer_name
@@ -25,13 +28,17 @@ from zactor.kernel.scheduler import Kernel
 from zactor.kernel.streaming.stream_reader import StreamInflow
 from zactor.kernel.topics.publishing import Reach
 from zactor.message import parse_id
-from zactor.sim.faultless.rest import message_name
+from zactor.sim.faultless.rest import is_users_message, message_name
 from zactor.values.event_names import BY_USER
+from zactor.values.masking import masked_text
 from zactor.values.phrases import counted
 from zactor.world import Call, InThread
 
 ATTEMPTS_MIN = 10
 """Fewer bad ends in a row may be chance. Work that fails in half of its attempts has so many once in 1,000 runs."""
+
+GONE_S_MIN = 1.0
+"""Messages that are on their way when an actor stops come within this time."""
 
 SILENT_INTERVALS = 5
 """A message has fallen silent if it is missing for so many of its mean intervals."""
@@ -52,13 +59,31 @@ class WorkSort(NamedTuple):
 
 @dataclass(slots=True)
 class _Ends:
-    """The ends of one sort of work: the time of the last success, and the bad ends since then."""
+    """The ends of one sort of work: their totals, the time of the last success, and the bad ends since then."""
 
+    total: int = 0
+    bad_total: int = 0
     good_s: float | None = None
     bad_count: int = 0
     bad_s: float = 0.0  # of the last bad end
+    first_bad_s: float = 0.0
     detail: str = ""  # of the first bad end
     may_be_meant: bool = False  # the first bad end was a choice of the program, such as a refusal
+
+    def add_good(self, at_s: float) -> None:
+        self.total += 1
+        self.good_s = at_s
+        self.bad_count = 0
+
+    def add_bad(self, at_s: float, detail: str, count: int = 1, *, may_be_meant: bool = False) -> None:
+        if not self.bad_count:
+            self.first_bad_s = at_s
+            self.detail = detail
+            self.may_be_meant = may_be_meant
+        self.total += count
+        self.bad_total += count
+        self.bad_count += count
+        self.bad_s = at_s
 
 
 @dataclass(slots=True)
@@ -81,16 +106,17 @@ class OutcomeWitness(KernelWitness):
     ) -> None:
         super().__init__(note, now_s, note_unread)
         self._kernels: list[Kernel] = []
-        self._ends: dict[WorkSort, _Ends] = {}
+        self._ends: defaultdict[WorkSort, _Ends] = defaultdict(_Ends)
         self._traffic: dict[tuple[str, str], _Traffic] = {}  # by node and message
         self._handled: dict[tuple[str, int], tuple[str, float]] = {}  # by actor and id: the message, and its time
         self._errors: dict[tuple[str, int], str] = {}  # by actor and id: the first error that its handler has logged
         self._functions: dict[tuple[str, int], str] = {}  # of the open operations, by client and id
+        self._gone: defaultdict[str, _Ends] = defaultdict(_Ends)  # the dead letters of each actor that is away
         self._runs: dict[str, WorkSort] = {}  # the runs of workflows that only a signal can wake
 
     def watch(self, kernel: Kernel) -> None:
-        """Count the work of a kernel, too."""
-        self._kernels.append(kernel)
+        """Count the work of a kernel, too, in place of the earlier incarnation of its process."""
+        self._kernels = [*(each for each in self._kernels if each.process != kernel.process), kernel]
         watch_inputs(kernel, self._on_input)
         watch_results(kernel, self._on_result)
 
@@ -100,10 +126,11 @@ class OutcomeWitness(KernelWitness):
             if each.id and each.message is not None and (cell.name, each.id) not in self._handled:
                 name = message_name(each.message)
                 self._handled[cell.name, each.id] = name, self._now_s()
-                traffic = self._traffic.setdefault((node_of(cell.name), name), _Traffic(_is_users(cell, each, name)))
+                traffic = self._traffic.setdefault((node_of(cell.name), name), _Traffic(_is_users(cell, each.message)))
+                self._gone.pop(cell.name, None)
                 traffic.count += 1
                 traffic.last_s = self._now_s()
-                _add_good(self._ends, _delivery(cell.name, name), self._now_s())
+                self._ends[_delivery(cell.name, name)].add_good(self._now_s())
 
     def _on_result(self, wait: Wait) -> None:
         node = _node_or_clients(wait.cell.name)
@@ -123,10 +150,10 @@ class OutcomeWitness(KernelWitness):
         is_timeout = isinstance(wait.error, AskTimeout)
         has_items = isinstance(wait.reader, StreamInflow) and wait.reader.has_got_items
         if wait.error is None or (has_items and not is_timeout):  # a reader may close its stream early
-            _add_good(self._ends, sort, self._now_s())
+            self._ends[sort].add_good(self._now_s())
         elif is_timeout or not wait.flags & WITHDRAWN:  # else the result was no longer needed
             detail = f"{type(wait.error).__name__}: {text_of(wait.error)}"
-            _add_bad(self._ends, sort, self._now_s(), detail, may_be_meant=is_refusal or wait.target is None)
+            self._ends[sort].add_bad(self._now_s(), detail, may_be_meant=is_refusal or wait.target is None)
 
     def hear(self, level: str, actor: str, event: str, fields: dict[str, Any]) -> None:
         """Take a log event: an operation of a client, an error, or the refusal of a message that nobody has asked."""
@@ -137,9 +164,9 @@ class OutcomeWitness(KernelWitness):
             function = self._functions.pop((actor, fields["operation"]), "")
             sort = WorkSort(CLIENTS, f"{function} was answered", str(function))
             if event == ANSWERED:
-                _add_good(self._ends, sort, self._now_s())
+                self._ends[sort].add_good(self._now_s())
             else:
-                _add_bad(self._ends, sort, self._now_s(), fields["because"])
+                self._ends[sort].add_bad(self._now_s(), fields["because"])
         elif "message_id" in fields and (level in ("error", "critical") or (is_own and event == "refused")):
             self._errors.setdefault((actor, parse_id(fields["message_id"])), f"{event} {fields.get('error', '')}")
 
@@ -147,7 +174,9 @@ class OutcomeWitness(KernelWitness):
         """Count dead letters, whatever their reason."""
         super().undelivered(reason, message, sender, target, count, detail)
         if target[:1] != "@":
-            _add_bad(self._ends, _delivery(target, message), self._now_s(), f"dead letter ({reason})", count=count)
+            self._ends[_delivery(target, message)].add_bad(self._now_s(), f"dead letter ({reason})", count=count)
+        if target[:1] != "@" and reason in AWAY_REASONS:
+            self._gone[target].add_bad(self._now_s(), message, count)
 
     def run_waits(self, actor: str, signals: str | None, place: str) -> None:
         """Count the last wait of a run as ended, and note its next one."""
@@ -164,7 +193,7 @@ class OutcomeWitness(KernelWitness):
 
     def _end_wait(self, actor: str) -> None:
         if (sort := self._runs.pop(actor, None)) is not None:
-            _add_good(self._ends, sort, self._now_s())
+            self._ends[sort].add_good(self._now_s())
 
     # --- judging
     def awaits_more_attempts(self) -> bool:
@@ -178,48 +207,70 @@ class OutcomeWitness(KernelWitness):
         Work that has succeeded before may end by the program's choice, as sales do with the stock. That is a remark.
         """
         for sort, ends in self._all_ends().items():
-            if ends.bad_count < ATTEMPTS_MIN or ends.bad_s < half_s or (ends.good_s or 0) >= half_s:
-                continue
-            since = "" if ends.good_s is None else f" after {ends.good_s:.1f} s"
-            yield Trouble(
-                sort="remark" if since and ends.may_be_meant else "failing_work",
-                kind=f"no {sort.what}",
-                what=f"no {sort.what}{since}, in {counted(ends.bad_count, 'attempt')} without faults",
+            kind = f"no {sort.what}"
+            trouble = Trouble(
+                sort="remark",
+                kind=kind,
+                what="",
                 allow=(sort.name, sort.node),
                 actor=sort.node,
                 detail=detail_of(ends.detail),
             )
+            if ends.bad_count >= ATTEMPTS_MIN and ends.bad_s >= half_s > (ends.good_s or 0):
+                since = "" if ends.good_s is None else f" after {ends.good_s:.1f} s"
+                what = f"{kind}{since}, in {counted(ends.bad_count, 'attempt')}"
+                yield replace(trouble, sort="remark" if since and ends.may_be_meant else "failing_work", what=what)
+            elif ends.bad_total >= ATTEMPTS_MIN and ends.bad_s >= half_s and not ends.may_be_meant:
+                what = f"not each {sort.what}: {ends.bad_total:,} of {ends.total:,} ended badly"
+                yield replace(trouble, kind=f"not each {sort.what}", what=what)
+        for actor, ends in self._gone.items():
+            if ends.bad_count >= ATTEMPTS_MIN and ends.bad_s >= max(half_s, ends.first_bad_s + GONE_S_MIN):
+                yield Trouble(
+                    sort="failing_work",
+                    kind=f"messages go to an actor of {node_of(actor)} that has gone",
+                    what=f"messages began to go to {masked_text(actor)}, which has gone,",
+                    allow=(ends.detail, node_of(actor)),
+                    actor=actor,
+                    at_s=ends.first_bad_s,
+                    detail=f"{ends.detail}, and {ends.bad_count - 1} more in {ends.bad_s - ends.first_bad_s:.1f} s",
+                )
+
+    def message_counts(self) -> Counter[tuple[str, str]]:
+        """Return how many messages of each class each node has taken."""
+        return Counter({key: each.count for key, each in self._traffic.items() if key[0][0] != "@"})
 
     def silent_paths(self, began_s: float, half_s: float, ended_s: float) -> Iterator[Trouble]:
-        """Yield a remark for each message of the user that a node got only in the first half of the clients' time."""
+        """Yield a remark for each message of the user that a node did not get in the second half of the load."""
         timers = (each for kernel in self._kernels for each in all_timers(kernel))
         planned = {(node_of(cell.name), timer_name(message)) for cell, message, _ in timers}
+        tasks = (task for kernel in self._kernels for cell in kernel.cells.values() for task in cell.tasks or ())
+        planned |= {(node_of(task.cell.name), message_name(task.mail.message)) for task in tasks}
         for (node, message), traffic in self._traffic.items():
             interval_s = (traffic.last_s - began_s) / traffic.count
             is_silent = traffic.last_s < half_s and ended_s - traffic.last_s > SILENT_INTERVALS * interval_s
+            kind = f"{node} got no {message}"
             if is_silent and traffic.is_users and (node, message) not in planned:
-                kind = f"{node} got no {message}"
                 what = f"{kind} after {traffic.last_s:.1f} s, although the clients worked until {ended_s:.1f} s"
                 yield Trouble(sort="remark", kind=kind, what=what, allow=(message,), actor=node)
 
     def _all_ends(self) -> dict[WorkSort, _Ends]:
         """Return the counted ends, and those of the work whose end has no moment of its own."""
-        found = {sort: copy.copy(ends) for sort, ends in self._ends.items()}
+        found = defaultdict(_Ends, {sort: copy.copy(ends) for sort, ends in self._ends.items()})
         for (actor, number), (message, at_s) in self._handled.items() if self._errors else ():
             node = _node_or_clients(actor)
             sort = WorkSort(node, f"{message} was handled by {node} without an error", message)
             if (error := self._errors.get((actor, number))) is None:
-                _add_good(found, sort, at_s)
+                found[sort].add_good(at_s)
             else:
-                _add_bad(found, sort, at_s, f"it logged {error}", may_be_meant=True)
+                found[sort].add_bad(at_s, f"it logged {error}", may_be_meant=True)
         for actor, sort in self._runs.items():
-            _add_bad(found, sort, self._now_s(), f"{actor} still waits", may_be_meant=True)
+            found[sort].add_bad(self._now_s(), f"{actor} still waits", may_be_meant=True)
         for sort, reach in self._publications():
             if reach.subscribers != []:
-                _add_good(found, sort, self._now_s())
-            elif found.get(sort, _Ends()).good_s is None:
+                found[sort].add_good(self._now_s())
+            elif found[sort].good_s is None:
                 key = "" if reach.key is None else f"one had the key {reach.key!r}"
-                _add_bad(found, sort, self._now_s(), key, count=reach.count)
+                found[sort].add_bad(self._now_s(), key, count=reach.count)
         return found
 
     def _publications(self) -> Iterator[tuple[WorkSort, Reach]]:
@@ -232,27 +283,6 @@ class OutcomeWitness(KernelWitness):
                     yield WorkSort(node_of(name), what, message), reach
 
 
-def _add_good(found: dict[WorkSort, _Ends], sort: WorkSort, at_s: float) -> None:
-    found[sort] = _Ends(good_s=at_s)
-
-
-def _add_bad(
-    found: dict[WorkSort, _Ends],
-    sort: WorkSort,
-    at_s: float,
-    detail: str,
-    count: int = 1,
-    *,
-    may_be_meant: bool = False,
-) -> None:
-    ends = found.setdefault(sort, _Ends())
-    if not ends.bad_count:
-        ends.detail = detail
-        ends.may_be_meant = may_be_meant
-    ends.bad_count += count
-    ends.bad_s = at_s
-
-
 def _delivery(target: str, message: str) -> WorkSort:
     return WorkSort(node_of(target), f"{message} reached {node_of(target)}", message)
 
@@ -261,12 +291,5 @@ def _node_or_clients(actor: str) -> str:
     return CLIENTS if actor[0] == "@" else node_of(actor)
 
 
-def _is_users(cell: Cell, mail: Mail, name: str) -> bool:
-    """Return whether a node of the user takes a message of the user, which may be wrapped in one of zactor."""
-    kind = type(mail.message)
-    is_wrapped = name != kind.__name__
-    return (
-        cell.name[0] != "@"
-        and not is_own_module(cell.kind.__module__)
-        and (is_wrapped or not is_own_module(kind.__module__))
-    )
+def _is_users(cell: Cell, message: object) -> bool:
+    return cell.name[0] != "@" and not is_own_module(cell.kind.__module__) and is_users_message(message)

@@ -17,6 +17,7 @@ from zactor.kernel.actors.waits import timer_name
 from zactor.kernel.cell import Cell, Task
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.queries.holdings import all_timers, awaited_streams, generator_of
+from zactor.kernel.queries.work import open_laters
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 from zactor.system.stacks import suspended_calls
@@ -35,15 +36,18 @@ class Holding(NamedTuple):
     """Alike things that the actors of a node hold. `name` is their class, message or attribute."""
 
     node: str
-    sort: Literal["children", "timers", "stored timers", "handlers", "waiting messages", "items"]
+    sort: Literal[
+        "children", "timers", "stored timers", "handlers", "unanswered asks", "waiting messages", "items", "files"
+    ]
     name: str
 
 
 class Inventory(NamedTuple):
-    """The holdings of all nodes after so many operations."""
+    """The holdings of all nodes after so many operations, and the `messages` so far, by node and class."""
 
     operations: int
     counts: Counter[Holding]
+    messages: Counter[tuple[str, str]]
 
 
 def message_name(message: Any) -> str:
@@ -52,25 +56,44 @@ def message_name(message: Any) -> str:
     return timer_name(message) if name == type(message).__name__ else name
 
 
+def is_users_message(message: Any) -> bool:
+    """Return whether a message is of a user's class, or wraps one."""
+    return message_name(message) != type(message).__name__ or not is_own_module(type(message).__module__)
+
+
 def holdings_of(kernels: Iterable[Kernel]) -> Counter[Holding]:
-    """Count all that the actors of some kernels hold."""
+    """Count all that the actors of some kernels hold. The timers and handlers of zactor's own upkeep are left out."""
     found: Counter[Holding] = Counter()
     for kernel in kernels:
         for cell, message, _ in all_timers(kernel):
             name = timer_name(message)
             # A durable timer that is far ahead is data, such as the end of a reservation.
             is_stored = cell.durable is not None and name not in (cell.firings or ())
-            found[Holding(node_of(cell.name), "stored timers" if is_stored else "timers", name)] += 1
+            found[Holding(node_of(cell.name), "stored timers" if is_stored else "timers", name)] += is_users_message(
+                message
+            )
         for cell in kernel.cells.values():
             node = node_of(cell.name)
             if cell.parent is not None:
                 found[Holding(node, "children", cell.kind.__name__)] += 1
-            found.update(Holding(node, "handlers", message_name(task.mail.message)) for task in cell.tasks or ())
+            handled = filter(is_users_message, (task.mail.message for task in cell.tasks or ()))
+            found.update(Holding(node, "handlers", message_name(each)) for each in handled)
+            for each in open_laters(cell, kernel.now_ns):
+                found[Holding(node, "unanswered asks", each.message)] += each.count
             found.update(Holding(node, "waiting messages", message_name(each.message)) for each in cell.waiting_mail())
             for name, value in () if is_own_module(cell.kind.__module__) else attributes_of(cell.actor).items():
                 if isinstance(value, _CONTAINERS):
                     found[Holding(node, "items", name)] += _size_of(value)
     return found
+
+
+def files_of(kernels: Iterable[Kernel], files: Iterable[tuple[str, str]]) -> Counter[Holding]:
+    """Count those `files`, each a folder and a name, that lie in the folder of a user's plain actor."""
+    cells = (cell for kernel in kernels for cell in kernel.cells.values())
+    nodes = {
+        each.folder: node_of(each.name) for each in cells if not (each.durable or is_own_module(each.kind.__module__))
+    }
+    return Counter(Holding(nodes[folder], "files", "on the disk") for folder, _ in files if folder in nodes)
 
 
 def _size_of(container: Any) -> int:
@@ -91,12 +114,31 @@ def growing(first: Inventory, half: Inventory, last: Inventory) -> Iterator[Trou
             kind = f"{node}.{name} grew" if sort == "items" else f"the {sort} {name} of {node} grew"
             sizes = f"from {first.counts[holding]:,} to {count:,}{' items' if sort == 'items' else ''}"
             yield Trouble(
-                sort="remark" if sort in ("items", "stored timers") else "unrest",
+                sort="remark" if sort in ("items", "files", "stored timers") else "unrest",
                 kind=kind,
                 what=f"{kind} {sizes} in {counted(last.operations, 'operation')}",
-                allow=(name, node),
+                allow=(node,) if sort == "files" else (name, node),
                 actor=node,
             )
+
+
+def quickening(first: Inventory, half: Inventory, last: Inventory) -> dict[tuple[str, str], int]:
+    """Return the messages that have come twice as often in the second half as in the first, with their late counts."""
+    early = half.messages - first.messages
+    late = last.messages - half.messages
+    return {key: count for key, count in late.items() if count >= 2 * early[key] + GROWTH_MIN}
+
+
+def endless_traffic(node: str, message: str, count: int, span_s: float) -> Trouble:
+    """Describe messages that have become more with the operations, and still come. So many came in the last span."""
+    return Trouble(
+        sort="unrest",
+        kind=f"the messages {message} to {node} multiply",
+        what=f"the messages {message} to {node} have multiplied with the operations, and have not ended",
+        allow=(message, node),
+        actor=node,
+        detail=f"{count:,} came in the last {span_s:.1f} s",
+    )
 
 
 def unfinished_in(kernels: Iterable[Kernel]) -> dict[tuple[str, str, int], Trouble]:

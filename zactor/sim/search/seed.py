@@ -7,7 +7,7 @@ the same outcome on every computer. A failure counts if an ordinary run of its p
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -18,7 +18,7 @@ from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.sim.bounds import tiny
 from zactor.sim.escapes import guarded
-from zactor.sim.faultless.course import load_after
+from zactor.sim.faultless.course import ClientLoad, load_after, single_faults
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.light.run import lack_of, light_bounds
 from zactor.sim.runner import CHECK_FAILED, SeedPlan, SeedResult
@@ -28,6 +28,7 @@ from zactor.sim.search.short_runs import ShortRun, run_short
 from zactor.sim.search.storm import CuePair
 from zactor.sim.search.ticking import ticking_clocks
 from zactor.sim.shrink import is_same_failure
+from zactor.sim.targets import targets_of
 from zactor.topology.model import Topology
 
 BUDGET_PERCENT = 70
@@ -82,16 +83,33 @@ def search(
     outcome = SeedOutcome(plan, result) if topology.nemesis else _search(topology, plan, result, depth, light_depth)
     if outcome.result.has_failed:
         return outcome
-    plan = replace(plan, faults=(), load=load_after(plan.seed, result.events))
-    found = runner.run(topology, plan)
     before = outcome.result
     expectations = before.expectations or Expectations()
-    expectations.merge(replace(found.expectations or Expectations(), lacks=()))
-    if found.has_failed:
-        outcome = outcome._replace(plan=plan, result=replace(found, short_runs=before.short_runs))
-    troubles = _first_of_each_kind(outcome.result.unexplained, (*before.unexplained, *found.unexplained))
-    result = replace(outcome.result, unexplained=troubles, remarks=found.remarks, expectations=expectations)
+    troubles = before.unexplained
+    remarks: dict[str, Trouble] = {}
+    for after, later in _loaded_plans(topology, plan, result.events):
+        found = runner.run(topology, later)
+        expectations.merge(replace(found.expectations or Expectations(), lacks=()))
+        if found.has_failed:
+            outcome = outcome._replace(plan=later, result=replace(found, short_runs=before.short_runs))
+        troubles = _first_of_each_kind(outcome.result.unexplained, (*troubles, *found.unexplained))
+        for each in found.remarks:
+            remarks.setdefault(each.kind, replace(each, what=after + each.what))
+        if found.has_failed:
+            break
+    result = replace(outcome.result, unexplained=troubles, remarks=tuple(remarks.values()), expectations=expectations)
     return outcome._replace(result=result)
+
+
+def _loaded_plans(topology: Topology, long_plan: SeedPlan, long_events: int) -> Iterator[tuple[str, SeedPlan]]:
+    """Yield the run without faults, and in some seeds those after one fault, each with the start of its remarks."""
+    load = load_after(long_plan.seed, long_events)
+    yield "", replace(long_plan, faults=(), load=load)
+    if not load.halvings and not topology.nemesis:
+        drawn = runner.as_drawn(topology, long_plan.replicas, long_plan.sharding)
+        short = replace(long_plan, for_ns=long_plan.for_ns // 4, load=ClientLoad(load.events // 8))
+        for name, faults in single_faults(targets_of(drawn, runner.trial_of(topology))):
+            yield f"after {name}, ", replace(short, faults=faults)
 
 
 def _first_of_each_kind(first: Sequence[Trouble], further: Iterable[Trouble]) -> tuple[Trouble, ...]:

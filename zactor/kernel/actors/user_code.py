@@ -1,4 +1,4 @@
-"""The door of user code: an exception that leaves the user's code is caught here, and told to the witness.
+"""The one way out of user code: an exception that leaves the user's code is caught here, and told to the witness.
 
 A place that catches such an exception and forgets the witness lets a test pass a crash. So `report_raised` is the only
 caller of `Witness.raised`, and there are three ways to it:
