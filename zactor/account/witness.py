@@ -105,7 +105,8 @@ class KernelWitness:
 
     def undelivered(self, reason: str, message: str, sender: str, target: str, count: int, detail: str = "") -> None:
         """Note dead letters, unless their reason explains them."""
-        if reason in EXPLAINED_REASONS or (reason in AWAY_REASONS and target[:1] == "@"):
+        is_own_topic = target.startswith(f"{sender}.")  # a durable publisher has stopped before its commit
+        if reason in EXPLAINED_REASONS or (reason in AWAY_REASONS and (target[:1] == "@" or is_own_topic)):
             return
         source = f" from {sender}" if sender else ""
         trouble = Trouble(

@@ -102,7 +102,8 @@ class DurableShell:
             elif function == self.delivery.tell_once:
                 run_for(mail, lose, self.cell, "stopped", *values[1:])  # (sender, address, message)
             elif getattr(function, "__func__", None) is DurableContext._publish:  # each object has its own bound method
-                run_for(mail, lose, self.cell, "stopped", *values)  # (topic, message)
+                topic, message = values
+                run_for(mail, lose, self.cell, "stopped", f"{self.cell.name}.{topic}", message)
         if self.steps is not None:
             self.steps.close()
         if self.readers is not None:
