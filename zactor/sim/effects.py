@@ -242,7 +242,7 @@ def _callers_of(frame: FrameType | None) -> tuple[list[FrameType], str] | None:
 
 
 def _on_event(event: str, values: tuple[Any, ...], depth: int = 1) -> None:
-    if event in _EVENTS and (_guards or programs):
+    if (_guards or programs) and event in _EVENTS:  # in this order, since Python sets all three to None as it exits
         guard = _guards[-1] if _guards else EffectGuard(is_on=lambda: False)  # a program under the fixture `virtual`
         guard.check(event, values, sys._getframe(depth))
     elif event == "import" and _guards and values[0].partition(".")[0] == "zmq" and "zmq" not in sys.modules:
