@@ -133,7 +133,7 @@ def test_the_names_of_packets_are_the_cues_of_both_adversaries(folder):
     light_runs = LightRuns(topology, runner.plan_of(topology, 1), 1500)
 
     light = [light_runs.run(number) for number in range(1, 6)]
-    storms = [run_short(topology, 1, number, 500, sets_up=True) for number in range(1, 3)]
+    storms = [run_short(topology, 1, number, 500) for number in range(1, 3)]
 
     for runs in (light, storms):
         assert ("ping", "pong") in {cue for each in runs for pair in each.reached for cue in pair}

@@ -71,6 +71,7 @@ def test_only_an_abort_counts_as_failed(virtual: Stage, outcome: str, event: str
 
 @pytest.mark.parametrize("outcome", ["too many", "no lists", "nothing"])
 def test_a_wrong_result_of_transact_is_explained(virtual: Stage, outcome: str) -> None:
+    virtual.allow_failures("has not become ready", "client")
     virtual.add("client", Direct, outcome=outcome)
 
     text = virtual.expect_failure(TypeError)
@@ -80,6 +81,7 @@ def test_a_wrong_result_of_transact_is_explained(virtual: Stage, outcome: str) -
 
 
 def test_a_workload_without_transact_is_explained(virtual: Stage) -> None:
+    virtual.allow_failures("has not become ready", "client")
     virtual.add("client", TransactionWorkload)
 
     assert "TransactionWorkload must define the method `transact`" in virtual.expect_failure(NotImplementedError)

@@ -1,6 +1,7 @@
 """A bug in a user's judge, invariant or model is named, and no seed passes unjudged."""
 
 import itertools
+import re
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -121,8 +122,11 @@ def test_an_invariant_that_only_counts_the_actors_runs_with_a_warning(write: Wri
 def test_a_judge_that_runs_as_an_invariant_is_warned_of_and_fails(write: Write) -> None:
     source = "def f(x): assert all(each.outcome == 'ok' for each in x[1:])"
 
-    with pytest.warns(UserWarning, match="may be a judge"), pytest.raises(UserError, match=r"invariant .* failed"):
-        simulate(write(source))
+    with pytest.warns(UserWarning, match="may be a judge"):
+        result = simulate(write(source))
+
+    assert (result.verdict, result.rule) == ("violation", "unexplained")
+    assert re.search("the invariant .* raised TypeError", result.because)
 
 
 def test_an_invariant_that_returns_a_list_of_problems_reports_them(write: Write) -> None:
@@ -150,8 +154,6 @@ def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> No
         ("async def f(x) -> Verdict: pass", r"users_rules.py:20: .* is async"),
         ("def f(x) -> Verdict: yield", r"users_rules.py:20: .* is a generator"),
         ("@wrapped\nasync def f(x) -> Verdict: pass", "returned a coroutine"),
-        ("def f(x) -> Verdict: 1 / 0", r"judge .* failed: .*users_rules.py:20: ZeroDivisionError"),
-        ("def f(x) -> Verdict: sys.exit(0)", "failed: .*SystemExit"),
         ("def f(x) -> Verdict: Verdict('violation', 'no return')", "returned None; expected a Verdict"),
         ("def f(operations): return True", "returned True; expected a Verdict"),
         ("def f(operations): return Verdict('bad', 'many')", "`word` is 'bad'"),
@@ -161,16 +163,31 @@ def test_an_invariant_that_looks_up_only_some_names_is_known(write: Write) -> No
         ("@wrapped\ndef f(actors): yield", "returned a generator"),
         ("def f(actors): return False", "returned False; expected a sentence"),
         ("def f(actors): return ''", "returned ''; expected a sentence"),
-        ("def f(actors): sys.exit(0)", "invariant .* failed: .*SystemExit"),
         ("class f:\n def __init__(self, limit): pass", "cannot be created: TypeError"),
         ("class f:\n def __call__(self, _): pass\n async def hear(self, log): pass", "`hear` of .* is async"),
-        ("class f:\n def __call__(self, _): pass\n def hear(self, log): log.event", r"failed: .*py:22: Attribute"),
         ("class f:\n def __call__(self, _): pass\n def see_files(self): pass", "invariant .* failed: TypeError"),
     ],
 )
 def test_a_bug_in_a_judge_or_an_invariant_is_named(write: Write, source: str, said: str) -> None:
     with pytest.raises(UserError, match=said):
         simulate(write(source))
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("source", "said"),
+    [
+        ("def f(x) -> Verdict: 1 / 0", "judge .* raised ZeroDivisionError .*users_rules.py:20"),
+        ("def f(x) -> Verdict: sys.exit(0)", "judge .* raised SystemExit"),
+        ("def f(actors): sys.exit(0)", "invariant .* raised SystemExit"),
+        ("class f:\n def __call__(self, _): pass\n def hear(self, log): log.event", "raised AttributeError .*py:22"),
+    ],
+)
+def test_an_exception_of_a_judge_or_an_invariant_fails_the_seed(write: Write, source: str, said: str) -> None:
+    result = simulate(write(source))
+
+    assert (result.verdict, result.rule) == ("violation", "unexplained")
+    assert re.search(said, result.because)
 
 
 @pytest.mark.parametrize(

@@ -92,6 +92,7 @@ both_kinds = pytest.mark.parametrize("kind", [Account, KeyedAccount])
 
 @both_kinds
 def test_told_messages_timers_and_steps_keep_their_context_through_a_kill_and_every_has_none(simulated, kind):
+    simulated.allow_failures(ConnectionError, "account")
     traced = Traced(simulated)
     account = add_account(simulated, kind)
     simulated.settle()
@@ -159,6 +160,7 @@ def test_the_calls_of_one_bundle_each_have_their_own_context(virtual):
 
 @both_kinds
 def test_a_step_has_one_span_with_one_for_each_attempt_and_nothing_else_has_any(virtual, kind):
+    virtual.allow_failures(ConnectionError, "account")
     traced = Traced(virtual, spans=True)
     traced.ask(add_account(virtual, kind), Do(what="step"))
     virtual.run(25)
@@ -179,6 +181,7 @@ def test_a_step_has_one_span_with_one_for_each_attempt_and_nothing_else_has_any(
 @both_kinds
 @pytest.mark.parametrize(("what", "count"), [("step", 0), ("refused step", 0), ("failing step", 1)])
 def test_only_a_failed_last_attempt_is_a_record(virtual, kind, what, count):
+    virtual.allow_failures(ConnectionError, "account")
     traced = Traced(virtual)
     with failure_records() as records:
         traced.ask(add_account(virtual, kind), Do(what=what))
@@ -239,6 +242,7 @@ def run_through_kills(traced: Traced, trace: bytes | None) -> None:
 
 @pytest.mark.parametrize(("trace", "wanted"), [(UNSAMPLED, OURS), (None, "")])
 def test_a_run_stays_in_the_trace_of_its_start_whatever_wakes_it(simulated, trace, wanted):
+    simulated.allow_failures(ConnectionError, "orders")
     run_through_kills(Traced(simulated), trace)
 
     assert seen == [("step", wanted), ("back", wanted), ("step", wanted), ("step", wanted)]
@@ -246,6 +250,7 @@ def test_a_run_stays_in_the_trace_of_its_start_whatever_wakes_it(simulated, trac
 
 
 def test_a_run_is_one_trace_through_kills_and_no_span_is_exported_twice(simulated):
+    simulated.allow_failures(ConnectionError, "orders")
     traced = Traced(simulated, spans=True)
     run_through_kills(traced, SAMPLED)
 
@@ -274,6 +279,7 @@ def test_continue_as_new_begins_a_trace_with_a_link(virtual, sampler):
 
 
 def test_the_spans_of_a_turn_that_parks_its_run_are_not_exported(virtual):
+    virtual.allow_failures(KeyError, "orders")
     traced = Traced(virtual, spans=True)
     add_order(virtual)
     traced.tell("orders:1", Start(what="bug"))
@@ -285,6 +291,7 @@ def test_the_spans_of_a_turn_that_parks_its_run_are_not_exported(virtual):
 
 @pytest.mark.parametrize(("what", "kind", "step"), [("bug", KeyError, None), ("failing", ConnectionError, "charge")])
 def test_a_parked_run_is_one_record_also_if_a_step_has_parked_it(virtual, what, kind, step):
+    virtual.allow_failures((KeyError, ConnectionError), "orders")
     traced = Traced(virtual)
     add_order(virtual)
     with failure_records() as records:

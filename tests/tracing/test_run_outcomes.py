@@ -33,6 +33,8 @@ class Order(Workflow):
 
 @pytest.mark.parametrize(("failures", "attempts"), [(1, []), (2, [2]), (-1, [1])])
 def test_a_step_is_reported_when_no_attempt_follows_also_if_its_run_catches_the_error(virtual, failures, attempts):
+    virtual.allow_failures(ConnectionError, "orders")
+    virtual.allow_failures("NotStorable", "orders")
     traced = Traced(virtual)
     virtual.add("orders", Order, shards=1)
     with failure_records() as records:
@@ -45,6 +47,7 @@ def test_a_step_is_reported_when_no_attempt_follows_also_if_its_run_catches_the_
 @pytest.mark.parametrize(("trace", "count"), [(SAMPLED, 1), (UNSAMPLED, 0)], ids=["sampled", "unsampled"])
 @pytest.mark.parametrize("outcome", ["refused", "cancelled"])
 def test_a_run_and_its_step_have_one_span_however_they_end_if_their_trace_is_sampled(virtual, outcome, trace, count):
+    virtual.allow_failures(ConnectionError, "orders")
     traced = Traced(virtual, spans=True)
     virtual.add("orders", Order, shards=1)
     traced.tell("orders:1", Begin(failures=1, is_refused=True), trace)

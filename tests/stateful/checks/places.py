@@ -231,6 +231,13 @@ def node_of(place: str) -> str:
     return place.replace(" ", "-")
 
 
+FAILING_NODES = {
+    **dict.fromkeys(map(node_of, ("argument", "message of a step", "parked message", "parked step")), ConnectionError),
+    **{node_of(place): AssertionError for place in PLACES if "parked run" in place},
+}
+"""These places hold their value because their code raises this exception."""
+
+
 def load(source: Source) -> Any:
     """Import the modules of an application in the place of those before, as a new process would."""
     Failure.by_wire = {wire: kind for wire, kind in Failure.by_wire.items() if kind.__module__ not in MODULES}
@@ -256,6 +263,7 @@ class Deployment:
 
     def __init__(self, monkeypatch: Any) -> None:
         self.placement = memory_placement()
+        self.failures: dict[str, Any] = dict(FAILING_NODES)  # for `allow_failures` on each stage, by node
         self._starts = 0
         monkeypatch.setattr(host, "placement_kind", lambda: self.placement)
         monkeypatch.setattr(Failure, "by_wire", dict(Failure.by_wire))
@@ -268,6 +276,8 @@ class Deployment:
         with in_virtual_time() as stage:
             stage.run(self._starts / 64)  # else its client would have the session of the one before
             for name, kind in nodes.items():
+                if name in self.failures:
+                    stage.allow_failures(self.failures[name], name)
                 given = {"shards": 1} if kind._durability else {}
                 stage.add(name, kind, process="all", **given, **settings)
             yield stage

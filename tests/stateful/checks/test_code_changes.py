@@ -262,6 +262,7 @@ def test_each_row_on_stored_classes_is_in_the_table_of_class_changes() -> None:
 
 @pytest.mark.parametrize("case", CASES)
 def test_a_change_is_free_or_is_refused_until_it_has_what_the_manual_says(trips: Trips, case: Case) -> None:
+    trips.deployment.failures["trips"] = "Declined"
     source = source_of(case.body)
     trips.begin(source, is_paid="not plan.dry_run" in case.body)
     before = list(calls)
@@ -339,6 +340,7 @@ def test_a_new_field_gets_the_value_of_its_factory_once(trips: Trips) -> None:
 def test_without_a_check_the_run_is_parked_and_loses_nothing(trips: Trips, edit: tuple[str, ...], error: str) -> None:
     trips.begin(source := source_of(f"{BOOK}\nseen.append(plan.dry_run)"))
     with trips.running(edited(source, edit)) as (stage, app):
+        stage.allow_failures("the new code", "trips")
         stage.ask("trips:1", app.Go())
         status = stage.ask("trips:1", GetStatus())
         assert (status.status, error in status.error) == ("parked", True)

@@ -94,6 +94,7 @@ def test_each_entity_that_new_code_cannot_open_is_counted(virtual, monkeypatch, 
 
 
 def test_new_code_needs_the_function_and_the_handler_of_an_unfinished_step(virtual, monkeypatch):
+    virtual.allow_failures(ConnectionError, "till")
     virtual.add("till", office.Clerk)
     idle, _ = virtual.ask("till", GetCopy(offset=0))
     virtual.ask("till", office.Begin())

@@ -35,6 +35,7 @@ class OtherStepOfTheParked(Workflow):
 def test_a_parked_run_excuses_no_waiting_one(monkeypatch: pytest.MonkeyPatch, waiting: str) -> None:
     deployment = Deployment(monkeypatch)
     with deployment.started({"audits": Audit}) as stage:
+        stage.allow_failures(ConnectionError, "audits")
         for key in ("parked", waiting):
             stage.start(f"audits:{key}", Begin())
         stage.run(1)

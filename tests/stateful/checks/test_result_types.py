@@ -8,6 +8,7 @@ from tests.stateful.checks.class_changes import Source
 from tests.stateful.checks.places import give_back, load
 from tests.stateful.checks.trips import Trips, edited, failing, made, source_of
 from zactor import ActorFailed, GetResult
+from zactor.stateful.workflows.differences import UnreadableRun
 
 pytestmark = pytest.mark.costly
 
@@ -88,6 +89,7 @@ def test_the_type_of_an_answer_and_of_a_waiting_result_is_checked(trips: Trips, 
     source = edited(source_of(body), ("class Trip(", PRICES))
     app = load(source)
     with trips.deployment.started({"trips": app.Trip, "prices": app.Prices}) as stage:
+        stage.allow_failures(AssertionError, "trips")
         stage.start("trips:1", app.Plan())
         stage.run(3)
         assert stage.status("trips:1").status == status
@@ -155,6 +157,7 @@ def error_after_go(trips: Trips, source: Source) -> str:
 
 @pytest.mark.parametrize("form", SOURCES)
 def test_a_renamed_key_is_refused_and_without_a_check_parks_the_run(trips: Trips, form: str) -> None:
+    trips.deployment.failures["trips"] = "is stored without the key"
     trips.begin(source := SOURCES[form])
     new = edited(source, ("cents", "price"))
 
@@ -193,12 +196,14 @@ def test_a_field_may_keep_keys_that_were_never_declared(trips: Trips) -> None:
 
 
 def test_without_a_check_a_result_of_another_type_parks_the_run(trips: Trips) -> None:
+    trips.deployment.failures["trips"] = "stored as int"
     trips.begin(source := source_of(made("quote")))
 
     assert "stored as int, and is str now" in error_after_go(trips, edited(source, ("-> int", "-> str")))
 
 
 def test_without_a_check_a_waiting_result_of_another_type_parks_the_run_and_stays(trips: Trips) -> None:
+    trips.deployment.failures["trips"] = (AssertionError, UnreadableRun)
     body = "price = self.step(slow_quote)\nawait self.sleep(0.1)\nassert False\nreturn await price"
     source = edited(source_of(body), ("class Trip(", PRICES))
     with trips.running(source) as (stage, app):
@@ -216,6 +221,7 @@ def test_without_a_check_a_waiting_result_of_another_type_parks_the_run_and_stay
 
 
 def test_a_step_in_flight_may_return_what_its_new_type_does_not_say(trips: Trips) -> None:
+    trips.deployment.failures["trips"] = ConnectionError
     failing.add("rome")
     trips.begin(source := source_of(made("things.book, 'rome', retries=99")))
     failing.clear()

@@ -133,6 +133,7 @@ def test_an_upgrade_that_was_cut_by_a_crash_does_the_rest(virtual, deploy):
 
 @pytest.mark.costly
 def test_entities_that_cannot_be_opened_are_named_and_stay_as_they_are(virtual, deploy, monkeypatch):
+    virtual.allow_failures("UserError", "carts")
     monkeypatch.setattr(cli, "FAILURES_MAX", 20)
     deploy(WITHOUT_OLD_NAME)
 

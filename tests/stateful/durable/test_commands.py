@@ -154,6 +154,7 @@ def test_runs_are_counted_unless_a_flag_asks_for_keys_and_a_long_history_is_shor
 
 
 def test_timers_are_shown_with_their_schedules(virtual, state):
+    virtual.allow_failures(ConnectionError, "bells")
     state("timers bells", "zactor: no timer is stored")
     state("timers bells --remove Ring --yes", "zactor: bells has no timer with Ring. bells: 0 timers removed")
     virtual.ask("bells:a", Arm())
@@ -169,6 +170,8 @@ def test_timers_are_shown_with_their_schedules(virtual, state):
 
 @pytest.mark.parametrize(("node", "addresses"), [("bell", ["bell"]), ("bells", ["bells:a", "bells:b", "bells:c"])])
 def test_the_timers_of_the_code_are_listed_and_only_consent_removes_those_of_one_class(virtual, state, node, addresses):
+    virtual.allow_failures(ConnectionError, "bell")
+    virtual.allow_failures(ConnectionError, "bells")
     for address in addresses:
         virtual.ask(address, Arm())
     virtual.run(1)
@@ -189,6 +192,7 @@ def test_the_timers_of_the_code_are_listed_and_only_consent_removes_those_of_one
 
 @pytest.mark.parametrize(("kind", "address"), [(Bell, "bell"), (Bells, "bell:a")])
 def test_a_removal_outlives_a_kill_and_never_takes_the_timer_of_a_step(simulated, kind, address):
+    simulated.allow_failures(ConnectionError, "bell")
     simulated.add("bell", kind, **({"shards": 1} if kind is Bells else {}))
     simulated.ask(address, Arm())
     simulated.run(1)
@@ -201,6 +205,7 @@ def test_a_removal_outlives_a_kill_and_never_takes_the_timer_of_a_step(simulated
 
 
 def test_an_erasure_needs_consent_and_says_what_became_of_each_entity(virtual, state):
+    virtual.allow_failures(ConnectionError, "bells")
     virtual.ask("bells:a", Arm())
     state("erase bells:a", "this erases bells:a; add --yes to confirm")
     state("erase bells:a bells:b --purge", "this erases 2 entities, and all recordings of the node; *")
@@ -212,6 +217,7 @@ def test_an_erasure_needs_consent_and_says_what_became_of_each_entity(virtual, s
 
 
 def test_an_export_goes_through_files_and_pipes_but_not_through_a_terminal(virtual, state, monkeypatch):
+    virtual.allow_failures(ConnectionError, "bells")
     monkeypatch.setattr("zactor.stateful.durable.export.PIECE_SIZE", 100)
     virtual.ask("bells:ä/", Arm())
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(state("save bell -", "the state of a durable *"))))

@@ -160,6 +160,7 @@ def test_an_older_receiver_is_noticed_by_a_sender_that_has_started_again(stage: 
 @pytest.mark.parametrize("before", [PlainNotebook, Doer])
 def test_messages_that_a_receiver_never_kept_are_no_loss(before: type[Actor], restarts: bool) -> None:
     with Simulated(1) as stage:
+        stage.allow_failures("Note", "book")
         stage.add("till", Till, book=stage.add("book", before))
         tell(stage, 1, 2)
         restart(stage, "book", {}, Notebook)

@@ -275,6 +275,7 @@ def test_durable_messages_arrive_once_and_in_order(virtual, carts, sender, recei
 
 
 def test_a_message_that_fails_is_parked_and_the_next_ones_go_on(virtual, carts, monkeypatch):
+    virtual.allow_failures(ValueError, "carts")
     virtual.ask("carts:a", Pass(to="carts:b", items=("one", "bad", "two")))
     virtual.ask("carts:b", Later(seconds=1, item="bad"))
     virtual.run(2)
@@ -523,6 +524,7 @@ def test_only_a_command_erases_an_entity_from_outside(virtual, carts):
 
 
 def test_a_timer_comes_again_while_its_entity_cannot_start(virtual, carts, monkeypatch):
+    virtual.allow_failures(ZeroDivisionError, "carts")
     virtual.ask("carts:ada", Later(seconds=1))
     with monkeypatch.context() as broken:
         broken.setattr(Cart, "on_start", lambda _self: 1 / 0)
@@ -662,6 +664,7 @@ def test_a_full_record_takes_no_further_message(virtual, carts, monkeypatch):
 
 
 def test_a_process_of_a_keyed_node_is_no_entity_and_no_subscriber(virtual, world):
+    virtual.allow_failures("Add", "carts")
     virtual.add("carts", Cart, replicas=1)
     virtual.tell("carts/0", Add(item="tea"))
 

@@ -274,6 +274,7 @@ def test_under_stops_and_pauses_no_message_is_handled_twice_or_vanishes(seed: in
 
 
 def test_a_leader_takes_each_offered_message_once_and_none_behind_one_that_it_cannot_read(virtual, monkeypatch) -> None:
+    virtual.allow_failures("ValidationError", "ledger")
     virtual.add("ledger", Ledger, copies=1)
     virtual.ask("ledger", GetNumbers())
     first, second, third = (

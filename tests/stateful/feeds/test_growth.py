@@ -34,6 +34,7 @@ def calls_in(profile: cProfile.Profile) -> int:
 @pytest.mark.parametrize("length", [500, pytest.param(ITEMS_MAX // 10, marks=pytest.mark.extra)])
 @pytest.mark.parametrize("kind", [LongSpeaker, LongKeyedSpeaker, LongSpeech])
 def test_new_items_cost_the_same_in_a_feed_that_is_ten_times_as_long(virtual, kind, length):
+    virtual.allow_failures(ConnectionError, "talks")
     feed = "talks" if kind is LongSpeaker else "talks:1"
     virtual.add("talks", kind, **({} if kind is LongSpeaker else {"shards": 1}))
     if kind is LongSpeech:

@@ -128,6 +128,7 @@ class Unguarded(Workflow):
 
 
 def test_the_attempt_whose_error_parks_a_run_is_taken_back_once(virtual):
+    virtual.allow_failures(ConnectionError, "talks")
     virtual.add("talks", Unguarded, shards=1)
     virtual.start(RUN, Speak(text="abc", failures=9))
     for count in (1, 2):
@@ -156,6 +157,7 @@ async def stubborn(attempt: Attempt) -> None:
 
 
 def test_the_items_stay_of_a_result_that_came_while_the_run_was_parked(virtual, monkeypatch):
+    virtual.allow_failures(AssertionError, "talks")
     virtual.add("talks", Hesitant, shards=1)
     virtual.start(RUN, Begin())
     virtual.ask(RUN, End())

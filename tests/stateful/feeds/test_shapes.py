@@ -33,6 +33,7 @@ def test_a_reader_gets_each_item_once_and_goes_on_after_any_offset(virtual: Stag
 def test_a_reset_takes_back_a_failed_attempt_and_leaves_a_parallel_step_alone(
     virtual: Stage, feed: str, is_async: bool
 ) -> None:
+    virtual.allow_failures(ConnectionError, "talks")
     virtual.ask(feed, Speak(text="123456"))
     virtual.ask(feed, Speak(text="abcd", failures=1, is_async=is_async, pause_s=0.1 if is_async else 0))
 
@@ -57,6 +58,7 @@ def test_a_reader_behind_a_full_feed_gets_the_count_of_what_it_missed(virtual: S
 
 
 def test_a_reader_behind_a_full_feed_gets_the_reset_for_what_it_has_read(virtual: Stage, feed: str) -> None:
+    virtual.allow_failures(ConnectionError, "talks")
     virtual.ask(feed, Speak(text="abc", failures=1))
     offset, token = next(virtual.follow(feed))
     virtual.run(1)
@@ -71,6 +73,7 @@ def test_a_reader_behind_a_full_feed_gets_the_reset_for_what_it_has_read(virtual
 
 
 def test_the_items_of_a_step_that_fails_for_good_are_taken_back(virtual: Stage, feed: str) -> None:
+    virtual.allow_failures(ConnectionError, "talks")
     virtual.ask(feed, Speak(text="abcd", failures=2))
 
     found = read(virtual, feed)
@@ -82,6 +85,7 @@ def test_the_items_of_a_step_that_fails_for_good_are_taken_back(virtual: Stage, 
 
 
 def test_a_handler_that_fails_has_emitted_nothing(virtual: Stage, feed: str) -> None:
+    virtual.allow_failures(ValueError, "talks")
     virtual.ask(feed, Say(items=["kept"]))
     with contextlib.suppress(ActorFailed):
         virtual.ask(feed, Say(items=["undone"], fails=True))

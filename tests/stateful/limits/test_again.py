@@ -133,6 +133,7 @@ class OwnMethod(Syncing):
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(("kind", "expected"), [(HookedRun, "(a)(a)"), (HookedActor, "(a)(a)"), (OwnMethod, "aa")])
 def test_static_hooks_stand_around_each_attempt_also_one_that_fails(stage, kind, expected, is_async):
+    stage.allow_failures(ConnectionError, "hooked")
     broken.add("a")
     stage.add("hooked", kind, **({} if kind is HookedActor else {"shards": 1}))
     stage.tell("hooked" if kind is HookedActor else "hooked:1", Sync(is_async=is_async))

@@ -222,8 +222,10 @@ def test_a_permit_ends_with_its_function_and_no_sooner(site, how):
     elif how == "erase":
         site.stage.ask("a:long", EraseRun())
     elif how == "stop":
+        site.stage.allow_failures("has not become ready", "a")
         site.cell().kernel.stopping.stop_node("a", "a test")
     else:
+        site.stage.allow_failures(TimeoutError, "a")
         site.stage.run(2)
         assert site.stage.status("a:long").status == "parked"
         assert "visit still runs" in site.cell().durable.warnings()["steps_left"]

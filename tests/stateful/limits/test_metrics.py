@@ -61,6 +61,8 @@ def test_durable_handlers_are_counted_once_and_without_their_keys(virtual, kind,
 
 
 def test_runs_are_counted_by_outcome(virtual):
+    virtual.allow_failures(ActorFailed, "runs")
+    virtual.allow_failures(ZeroDivisionError, "dividers")
     virtual.allow_failures = True
     virtual.add("dividers", Dividers, shards=1)
     virtual.add("runs", Division, dividers="dividers", shards=1)

@@ -221,6 +221,7 @@ class Refusing(Workflow):
     ],
 )
 def test_also_a_last_attempt_holds_its_key_if_it_says_so_and_has_a_limit(virtual, job, held):
+    virtual.allow_failures(RetryAfter, "a")
     virtual.add("crm", actor.StepLimiter, at_once=1)
     virtual.add("a", Refusing, crm="crm", shards=1)
     virtual.start("a:1", job)

@@ -169,6 +169,7 @@ class Careless(Workflow):
 
 
 def test_a_run_that_fails_in_its_first_turn_has_its_message_and_shows_no_secret(simulated):
+    simulated.allow_failures(ValueError, "jobs")
     simulated.add("jobs", Careless, shards=1)
     for key in ("parked", "refused"):
         simulated.start(f"jobs:{key}", Begin(value=Secret("hunter22")))

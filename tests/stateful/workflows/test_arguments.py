@@ -139,6 +139,7 @@ def test_neither_the_run_nor_the_next_attempt_sees_what_an_attempt_has_changed(r
         await step
         return cart.total
 
+    runs.stage.allow_failures(ConnectionError, "runs")
     assert (after_a_crash(runs, run), totals) == (101, [70, 70])
 
 
@@ -155,6 +156,7 @@ def test_a_long_chain_of_objects_is_copied_whole(runs):
         await self.step(last_of, carts[0], retries=1)
         return carts[-1].total
 
+    runs.stage.allow_failures(ConnectionError, "runs")
     assert (after_a_crash(runs, run), totals) == (100, [70, 70])
 
 
@@ -217,6 +219,7 @@ def test_each_attempt_gets_a_copy_of_data_and_all_else_itself(virtual, runs, mak
         made = make(self) or [*OUTSIDE, MAILERS[0]]
         await self.step(compare, made, list(map(id, made)), retries=1, pause_s=0)
 
+    virtual.allow_failures(ConnectionError, "runs")
     runs.begin(run)
     assert list(map(set, totals)) == [{is_passed_on}] * 2, totals
     assert not virtual.logged("step_shares_object")
@@ -232,10 +235,12 @@ def test_keywords_and_the_lists_of_a_lambda_are_copied_too(runs):
             self.step(take, items=items, retries=1), self.step(lambda: take(items)), self.step(str, items.pop())
         )
 
+    runs.stage.allow_failures(ConnectionError, "runs")
     assert (after_a_crash(runs, run), totals) == (None, [70] * 3)
 
 
 def test_a_generator_from_outside_serves_several_steps_until_an_attempt_may_still_read_it(runs):
+    runs.stage.allow_failures("is used up", "runs")
     rows = (each for each in "abc")
 
     async def run(self, go):
@@ -254,6 +259,7 @@ def upload(name, rows):
 
 @pytest.mark.parametrize("make", [lambda: iter([1, 2]), lambda: io.BytesIO(b"1\n2\n")], ids=["iterator", "buffer"])
 def test_an_iterator_that_can_be_copied_is_whole_for_each_attempt(runs, make):
+    runs.stage.allow_failures(ConnectionError, "runs")
     runs.finish(lambda self, go: self.step(upload, "a", make(), retries=1))
     assert totals == [2, 2]
 
@@ -266,6 +272,8 @@ def test_an_argument_that_is_used_up_parks_the_run_before_the_next_attempt(virtu
         given["repeat"] = itertools.repeat(1, 2)
         await self.step(upload, "a", given.get(kind, rows), retries=3)
 
+    virtual.allow_failures(ConnectionError, "runs")
+    virtual.allow_failures("is used up", "runs")
     runs.begin(run, then_s=60)
     assert f"the step upload has failed, and its argument `rows` (a {kind}) is used up" in runs.status().error
     runs.retry()
@@ -282,6 +290,7 @@ def test_a_generator_that_an_attempt_has_not_touched_goes_to_the_next_one_and_is
         rows = (each for each in "abc")
         return await self.step(first_of, rows, io.BufferedReader(io.BytesIO()), retries=1), list(rows)
 
+    runs.stage.allow_failures(ZeroDivisionError, "runs")
     assert after_a_crash(runs, run) == ("a", [])
 
 
@@ -294,6 +303,7 @@ def test_a_second_step_cannot_get_the_same_generator_whatever_the_run_catches(ru
             except Exception:
                 continue
 
+    runs.stage.allow_failures(TypeError, "runs")
     runs.begin(run)
     assert "argument 1 (a generator) is used up by an earlier step" in runs.status().error
 
@@ -308,4 +318,5 @@ def test_the_fields_of_an_exception_that_is_a_dataclass_reach_the_run(runs):
         except Overdrawn as error:
             return error.missing
 
+    runs.stage.allow_failures(Overdrawn, "runs")
     assert runs.finish(run) == 5

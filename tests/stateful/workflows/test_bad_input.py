@@ -245,6 +245,7 @@ async def forgets_a_step_that_fails(self, go):
     ],
 )
 def test_a_wrong_call_parks_the_run_and_names_the_fix(runs, run, text):
+    runs.stage.allow_failures(BaseException, "runs")  # each case raises something else, and the test reads its text
     runs.begin(run)
     status = runs.status()
     assert (status.status, text in f"{status.error}.", runs.left()) == ("parked", True, 10), status
@@ -265,6 +266,7 @@ def test_a_result_that_cannot_be_stored_fails_its_step_by_name_and_is_not_tried_
         except error as problem:
             return str(problem)
 
+    runs.stage.allow_failures((NotStorable, TooLarge), "runs")
     assert runs.finish(run).startswith("the result of the step download ")
     assert len(calls) == 1
 

@@ -68,6 +68,7 @@ def test_a_step_keeps_to_its_retries_while_its_passivated_run_has_many_steps_pas
         steps = [self.step(fails_twice, n, retries=1, pause_s=1 if n else 0.1, timeout_s=99) for n in range(go.number)]
         await self.gather(*steps, self.sleep(1000))
 
+    runs.stage.allow_failures(ConnectionError, "runs")
     runs.begin(script, number=driver.TURNS_MAX + 10, then_s=3)
     for key in "23":  # the node keeps two runs in memory
         runs.begin(script, key, number=1)
@@ -189,6 +190,7 @@ class Meddler(Actor):
 
 
 def test_no_stranger_ends_the_step_of_a_run_and_no_actor_erases_a_run(runs):
+    runs.stage.allow_failures(OSError, "runs")
     runs.stage.add("meddler", Meddler)
     runs.begin(lambda self, go: self.step(charge, 1, retries=1), failures=[OSError()])
     [(_, _, key)] = calls
@@ -209,6 +211,8 @@ def test_a_run_whose_new_code_ends_where_it_has_waited_is_parked_and_has_no_resu
     async def ends_early(self, go):
         self.receive(Approve)
 
+    runs.stage.allow_failures("the new code", "runs")
+    runs.stage.allow_failures("receive()", "runs")
     runs.begin(before)
     runs.script(ends_early)
     runs.tell(Approve(), after_crash=True)

@@ -76,6 +76,7 @@ def test_the_await_ends_with_the_attempt_and_no_other_attempt_begins(runs, funct
         await self.sleep(100)
         return [ended, at_its_end]
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.begin(code)
     if cause == "CancelRun":
         runs.stage.cancel("runs:1")
@@ -143,6 +144,7 @@ def test_the_items_of_a_stopped_step_stay(runs, function, way, waits_s):
             step.cancel()
         await self.sleep(waits_s)
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.finish(code, within=60)
 
     assert [item for _, item in runs.stage.follow("runs:1")] == ["so far"]
@@ -158,6 +160,7 @@ def test_a_stopped_step_that_is_awaited_again_shows_its_items_once(runs):
         await self.sleep(5)
         await step
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.finish(code, within=60)
 
     assert with_resets_applied(runs.stage.follow("runs:1")) == ["anew"]

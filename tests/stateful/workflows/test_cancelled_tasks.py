@@ -112,6 +112,7 @@ def test_a_cancelled_task_begins_no_new_attempt_and_takes_no_signal(runs, timeou
         await asyncio.sleep(10)
         return (await self.receive(Approve)).by, await charging
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()], then_s=5)
     runs.tell(Approve(by="ada"))
     assert len(calls) == 1
@@ -168,12 +169,14 @@ def test_a_compensation_that_fails_behind_a_cancelled_gather_parks_the_run(runs)
         except Cancelled:
             await self.step(charge, 1)
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.begin(lambda self, go: asyncio.gather(work(self), return_exceptions=True), failures=[OSError("down")])
     runs.tell(CancelRun())
     assert (runs.status().status, runs.status().error) == ("parked", "OSError: down")
 
 
 def test_a_cancelled_task_does_not_make_its_run_cancelled(virtual, runs):
+    virtual.allow_failures(RuntimeError, "runs")
     runs.begin(lambda self, go: by_cancel(self, asyncio.sleep(60)), then_s=10)
     assert "nobody has cancelled the run" in runs.status().error
 

@@ -21,6 +21,7 @@ def test_the_first_given_of_the_failed_steps_that_nobody_awaits_ends_the_run(run
         asyncio.get_running_loop().call_later(0.5, self.step, charge, 2)  # no callback comes after the end
         return "done"
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.begin(script, failures=[OSError(), Declined("the first")])
 
     runs.expect_error(Declined, match="the first", within=20)
@@ -33,12 +34,14 @@ def test_a_group_with_a_bug_beside_a_refusal_parks_the_run(runs):
             group.create_task(throw(Declined("no")))
             group.create_task(throw(KeyError("a bug")))
 
+    runs.stage.allow_failures(ExceptionGroup, "runs")
     runs.begin(script)
 
     assert len(runs.parked()) == 1
 
 
 def test_the_end_waits_for_no_loser_of_a_large_race(runs):
+    runs.stage.allow_failures(ValueError, "runs")
     runs.finish(lambda self, go: self.first(self.sleep(0), *(self.step(int, "x", retries=9) for _ in range(8))))
 
 
@@ -104,6 +107,7 @@ class Diary(Workflow):
 
 
 def test_a_first_message_may_end_its_run_as_a_signal_and_a_replay_repeats_no_effect(virtual, shards):
+    virtual.allow_failures(TypeError, "runs")
     virtual.add("runs", Diary, shards=1, pages=["title"])
     virtual.subscribe(reader := virtual.probe(), "runs.notes")
     shards.tell(Note(text="a"))

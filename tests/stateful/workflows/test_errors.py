@@ -144,6 +144,7 @@ def test_a_run_catches_a_class_from_a_table_and_reads_its_cause(virtual, runs):
         except ERRORS[404] as error:
             return repr(error.__cause__)
 
+    virtual.allow_failures("Made", "runs")
     failures.append(ERRORS[404]())
     failures[0].__cause__ = KeyError("tea")
     assert after_a_crash(runs, run) == "KeyError('tea')"
@@ -192,6 +193,8 @@ def test_no_command_shows_the_secret_in_an_error(virtual, runs, monkeypatch):
         await self.step(charge, 1, retries=1, pause_s=0) if go.number else await self.sleep(0)
         raise ValueError("postgres://ada:hunter22@db")
 
+    virtual.allow_failures((ValueError, OSError), "runs")
+    virtual.allow_failures(ValueError, "other")
     monkeypatch.setattr(masking, "_forms", ["hunter22"])
     monkeypatch.setattr(Secret, "masked", masking.masked_text)
     virtual.add("other", Leaky)
@@ -229,6 +232,8 @@ def test_in_a_stage_a_step_that_asyncio_cancels_fails_as_it_does_live(virtual, r
     def cancelled():
         raise asyncio.CancelledError
 
+    virtual.allow_failures(RuntimeError, "runs")
+    virtual.allow_failures("CallCancelled", "runs")
     virtual.stand_ins[fetch] = cancelled
     runs.begin(lambda self, go: self.step(fetch if is_async else cancelled))
     assert text in runs.status().error

@@ -36,6 +36,7 @@ class Checkout(Workflow):
 @pytest.fixture
 def shop():
     with Simulated(1) as stage:
+        stage.allow_failures(OSError, "orders")
         yield stage
 
 

@@ -32,6 +32,7 @@ def run_with_kills(stage, crash, seconds):
 
 @pytest.mark.parametrize("failed_before", [0, 1])
 def test_a_run_is_parked_with_the_line_of_its_step_and_goes_on_after_a_retry(runs, failed_before):
+    runs.stage.allow_failures(OSError, "runs")
     runs.script(lambda self, go: self.step(charge, go.number, retries=1))
     failures[:] = [OSError("down")] * failed_before
     runs.stage.tell("runs:1", Go(number=POISON))
@@ -47,6 +48,7 @@ def test_a_run_is_parked_with_the_line_of_its_step_and_goes_on_after_a_retry(run
 
 
 def test_runs_whose_steps_were_lost_with_it_end(runs):
+    runs.stage.allow_failures("seems to kill its process", "runs")
     runs.script(lambda self, go: self.step(charge, go.number))
     for number in range(10, 18):
         runs.stage.tell(f"runs:{number}", Go(number=number))

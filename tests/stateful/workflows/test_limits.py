@@ -56,6 +56,7 @@ def test_no_except_swallows_a_full_history(runs, caught, size):
             except caught:
                 continue
 
+    runs.stage.allow_failures("HistoryFull", "runs")
     runs.begin(run, then_s=1)
     assert is_parked(runs, "which is the most: begin a new one with self.continue_as_new")
 
@@ -69,6 +70,8 @@ def test_a_loop_that_never_awaits_and_the_retries_of_a_step_reach_the_limit_too(
         except OSError:
             return "it has given up"
 
+    virtual.allow_failures(OSError, "runs")
+    virtual.allow_failures("HistoryFull", "runs")
     runs.begin(run, number=1, failures=[OSError()] * 40)
     runs.begin(run, "2", then_s=1)
     assert is_parked(runs, "has 40 entries")
@@ -87,6 +90,7 @@ def test_the_advice_brings_a_full_run_to_its_end_and_new_runs_never_fill(virtual
                 self.continue_as_new(Go(number=number))
             await self.step(page, size)
 
+    virtual.allow_failures("HistoryFull", "runs")
     runs.begin(run, then_s=1)
     assert is_parked(runs, "if self.should_continue_as_new")
     runs.retry(lambda self, go: run(self, go, True))
@@ -138,6 +142,7 @@ def test_results_that_do_not_fit_park_the_run_and_a_cancellation_ends_it(virtual
             await self.step(fee, 200)
             raise
 
+    virtual.allow_failures("HistoryFull", "runs")
     virtual.add("other", Pages)
     runs.begin(run, then_s=2)
     assert is_parked(runs, "the results of runs:1 exceed 16 MiB")
@@ -164,6 +169,7 @@ def test_results_beyond_the_room_of_a_parked_run_are_made_again(virtual, runs):
         await steps[0]
         return 1 // divisor * len(await self.gather(*steps))
 
+    virtual.allow_failures(ZeroDivisionError, "runs")
     runs.begin(run)
     not_kept = len(virtual.logged("step_result_not_kept"))
     runs.retry(lambda self, go: run(self, go, 1))
@@ -179,6 +185,7 @@ def test_a_turn_that_sends_too_much_parks_the_run_and_turns_together_do_not(virt
             if number % part == 0:
                 await self.sleep(0)
 
+    virtual.allow_failures("TurnFull", "runs")
     monkeypatch.setattr(outbox, name, most)
     virtual.add("other", Pages)
     runs.begin(run)

@@ -52,6 +52,7 @@ def test_a_parked_run_decides_as_it_would_have_without_the_pause(virtual, runs, 
         awaited = self.receive(Note) if what == "signal" else self.ask(self.other, Release())
         return (await self.gather(self.first(self.sleep(10), awaited), broken(self, divisor)))[0][0]
 
+    virtual.allow_failures(ZeroDivisionError, "runs")
     other = virtual.probe("other")
     runs.begin(run)
     runs.tell(Approve())
@@ -79,6 +80,8 @@ def test_a_retry_takes_a_late_one_only_if_the_timeout_would_park_the_run_again(v
             return "too late"
         return "taken"
 
+    virtual.allow_failures(TimeoutError, "runs")
+    virtual.allow_failures("AskTimeout", "runs")
     virtual.begin()
     for key, caught, result in (("1", (), "taken"), ("2", Exception, "too late")):
         virtual._backend.heap.pause("stock")
@@ -126,6 +129,7 @@ def test_a_cancellation_that_has_waited_for_a_parked_run_lets_no_step_begin(virt
     async def run(self, go, divisor=0):
         await self.step(charge, 1 / divisor)
 
+    virtual.allow_failures(ZeroDivisionError, "runs")
     runs.begin(run)
     virtual.cancel("runs:1")
     runs.retry(lambda self, go: run(self, go, 1))
@@ -141,6 +145,7 @@ def test_a_run_that_outlives_its_cancellation_finishes_the_steps_that_nobody_awa
             await self.receive(Approve)
         return "done"
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()])
     virtual.cancel("runs:1")
     runs.crash()
@@ -156,6 +161,7 @@ def test_a_cancellation_after_the_end_of_the_code_cancels_only_the_next_history(
         if continues:
             self.continue_as_new(Go(number=1))
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()])
     virtual.cancel("runs:1")
     runs.crash()
@@ -188,6 +194,7 @@ def test_a_step_that_nobody_awaits_ends_the_run_alike_whenever_it_fails(virtual,
         await self.sleep(sleep_s)
         return "done"
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[error])
     runs.crash()
     virtual.run(10)
@@ -276,6 +283,7 @@ async def before_its_await(self):
 
 @pytest.mark.parametrize("run", [in_a_finally, in_a_with, in_a_branch, before_a_branch_and_a_race, before_its_await])
 def test_an_error_that_passes_a_cleanup_parks_the_run_before_it_and_a_retry_goes_on(virtual, runs, run):
+    virtual.allow_failures(OSError, "runs")
     runs.begin(lambda self, go: run(self), failures=[OSError("down")] * 2)
     for _ in range(2):
         virtual.run(2)
@@ -287,6 +295,7 @@ def test_an_error_that_passes_a_cleanup_parks_the_run_before_it_and_a_retry_goes
 
 
 def test_a_cleanup_runs_at_once_if_the_error_is_caught_after_it(runs):
+    runs.stage.allow_failures(OSError, "runs")
     replays = []
 
     async def run(self, go):
@@ -307,6 +316,7 @@ def test_no_retry_makes_a_step_again_whose_compensation_has_run(runs):
             await self.step(fee, -100)
             raise
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError("down")])
     with pytest.raises(ActorFailed):
         runs.retry()
@@ -324,6 +334,7 @@ def test_one_retry_is_enough_for_a_fan_out_that_an_outage_has_failed(virtual, ru
         for step in steps if how == "one by one" else ():
             await step
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()] * 5, then_s=2)
     runs.retry()
     assert (runs.result(), sorted(amounts())) == (None, sorted([*range(5)] * 2))
@@ -334,6 +345,7 @@ def test_a_run_is_parked_at_its_own_line_with_the_first_error_of_a_group(runs):
         with contextlib.ExitStack() as stack:
             stack.callback(contextlib.chdir, 1, 2)
 
+    runs.stage.allow_failures((TypeError, ExceptionGroup), "runs")
     runs.begin(run)
     assert runs.status().place == f"test_order.py:{run.__code__.co_firstlineno + 1}"
     runs.begin(lambda self, go: self.step(charge, 1), "2", failures=[ExceptionGroup("tasks", [KeyError("tea")])])
@@ -353,6 +365,7 @@ def test_a_retry_repeats_no_step_that_was_refused_has_succeeded_or_stands_in_ano
         await steps[1]
         return [type(each).__name__ for each in await self.gather(*steps, return_exceptions=True)], self.history_length
 
+    virtual.allow_failures((OSError, KeyError), "runs")
     runs.begin(run, failures=[KeyError(), OSError(), OSError(), Declined()], then_s=2)
     runs.retry()
     assert (*runs.result(), sorted(amounts()[5:])) == (["KeyError", "str", "str", "Declined", "str"], 6, [1, 2])
@@ -366,6 +379,7 @@ def test_no_retry_takes_back_the_error_of_a_task_from_which_something_has_follow
         await self.step(fee, int(task.done()))
         await task
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()], then_s=2)
     assert "no retry makes that again" in virtual.retry("runs:1").error
 
@@ -377,6 +391,8 @@ def test_a_retry_repeats_the_calls_of_its_line_that_have_failed_after_the_run_wa
         for each in list(map(asyncio.create_task, begun)) if how == "tasks" else begun:
             await each
 
+    virtual.allow_failures((OSError, ActorFailed), "runs")
+    virtual.allow_failures(OSError, "other")
     virtual.add("other", Cashier)
     runs.begin(run, failures=[OSError()] * 3)
     runs.crash()
@@ -391,6 +407,7 @@ def test_a_late_failure_stands_if_it_is_a_refusal_has_retries_left_or_is_of_anot
         await steps[0]
         return [type(each).__name__ for each in await self.gather(*steps, return_exceptions=True)]
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError(), Declined(), *[OSError()] * 4])
     virtual.retry("runs:1")
     virtual.run(5)
@@ -418,6 +435,8 @@ def test_a_retry_repeats_a_late_failure_of_another_line_if_that_would_end_its_ta
         await first
         await task
 
+    virtual.allow_failures((OSError, ActorFailed), "runs")
+    virtual.allow_failures(OSError, "other")
     virtual.add("other", Cashier)
     runs.begin(run, failures=[OSError()] * 2, then_s=2)
     runs.crash()

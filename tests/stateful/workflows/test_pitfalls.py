@@ -81,6 +81,7 @@ def test_temporal_python_528_work_that_was_begun_is_done_before_the_run_ends(run
         self.tell(self.stock["tea"], Release())
         return "done"
 
+    runs.stage.allow_failures(OSError, "runs")
     assert (runs.finish(run, failures=[OSError()]), len(calls), runs.left()) == ("done", 2, 11)
 
 

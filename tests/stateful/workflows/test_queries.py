@@ -96,6 +96,7 @@ async def paying(self, go, cents=1):
 def test_a_run_answers_in_each_status_by_one_replay_and_writes_nothing(
     runs, ask, monkeypatch, message, failure, status, count
 ):
+    runs.stage.allow_failures(OSError, "runs")
     runs.begin(paying)
     failures.extend([failure] if failure else [])
     runs.tell(message)
@@ -118,6 +119,7 @@ def test_a_parked_run_shows_nothing_of_the_turn_that_has_failed(runs, ask):
         self.receipts.append("dropped")
         raise OSError
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.begin(run)
     assert ask() == ["committed"]
 

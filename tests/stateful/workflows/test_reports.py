@@ -86,6 +86,7 @@ def test_dbos_371_an_exception_with_arguments_of_its_own_comes_back(runs):
         except HTTPException as error:
             return error.status_code, error.detail
 
+    runs.stage.allow_failures(HTTPException, "runs")
     assert after_a_crash(runs, fail) == (500, "DIE")
 
 
@@ -109,6 +110,7 @@ def test_httpx_1990_the_error_of_a_status_has_its_response(runs):
             response = error.response
             return response.status_code, response.json(), response.headers["retry-after"], response.is_client_error
 
+    runs.stage.allow_failures("HTTPStatusError", "runs")
     assert after_a_crash(runs, fail) == (402, {"é": 1}, "3", True)
 
 
@@ -130,6 +132,8 @@ def test_dbos_371_errors_of_sqlalchemy_and_pydantic_can_be_caught(runs):
             found.append([each["loc"] for each in error.errors()])
         return found
 
+    runs.stage.allow_failures(ValidationError, "runs")
+    runs.stage.allow_failures("IntegrityError", "runs")
     assert after_a_crash(runs, fail) == ["UNIQUE constraint failed: invoices.number", [("at",)]]
 
 
@@ -173,6 +177,7 @@ def test_dbos_705_run_and_steps_may_have_decorators(virtual, shards):
 
 
 def test_dbos_588_a_step_that_receives_is_told_where_to_do_that(runs):
+    runs.stage.allow_failures(RuntimeError, "runs")
     runs.begin(lambda self, go: self.step(lambda: self.receive(Approve)))
     assert "only in its `run`" in runs.status().error
 
@@ -194,6 +199,7 @@ def test_temporal_python_1109_new_code_that_draws_before_an_id_does_not_change_i
 
         return run
 
+    runs.stage.allow_failures("the new code", "runs")
     runs.begin(code(draws_more=False))
     runs.script(code(draws_more=True))
     runs.tell(Approve(), after_crash=True)
@@ -247,6 +253,7 @@ def test_temporal_python_700_a_cancelled_run_can_wait_for_its_step(virtual, runs
         except Cancelled:
             return f"refund {await payment}"
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()])
     runs.tell(CancelRun())
     assert runs.result(within=10) == "refund receipt-1"
@@ -294,6 +301,7 @@ def test_restate_typescript_122_a_callback_may_come_before_its_step_has_ended(vi
         await self.step(charge, 1, retries=1, pause_s=5)
         return (await self.receive(Note, timeout_s=0)).text
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()])
     runs.tell(Note(text="early"))
     assert runs.result(within=10) == "early"

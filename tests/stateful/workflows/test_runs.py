@@ -126,6 +126,7 @@ def test_a_run_that_waits_for_long_is_not_in_memory(virtual, shop):
 
 
 def test_a_step_is_repeated_with_one_key_and_pauses_that_outlive_crashes(virtual, shop):
+    virtual.allow_failures(ConnectionError, "checkouts")
     kinds.failures[:] = [ConnectionError("down")] * 3
     virtual.tell("checkouts:1", Approve())
     virtual.tell("checkouts:1", Place())
@@ -168,6 +169,7 @@ def test_a_cancelled_step_begins_no_attempt_unless_it_is_awaited_again(virtual, 
             await self.receive(Approve)
             return await charging
 
+    virtual.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()])
     virtual.ask("runs:1", CancelRun())
     runs.crash()
@@ -214,6 +216,7 @@ def test_gather_raises_the_first_error_or_returns_all(runs):
         except TimeoutError as error:
             return [repr(each) for each in found], str(error), await self.gather()
 
+    runs.stage.allow_failures(KeyError, "runs")
     runs.begin(run, failures=[KeyError("a")])
     assert runs.result() == (["KeyError('a')", "'receipt-2'"], "no Note has come in 1 s", [])
 
@@ -284,6 +287,7 @@ def test_a_run_that_differs_is_parked_with_both_lines_and_has_no_effect(runs):
         self.tell(self.stock["tea"], Release())
         await self.step(fee, 100)
 
+    runs.stage.allow_failures("the new code", "runs")
     runs.begin(old)
     runs.script(new)
     runs.tell(Approve(by="ada"))
@@ -322,6 +326,7 @@ def test_a_full_history_names_continue_as_new_and_corrected_code_goes_on(runs, m
             await self.sleep(0)
         return (await self.receive(Note)).text
 
+    runs.stage.allow_failures("HistoryFull", "runs")
     monkeypatch.setattr(execution, "ENTRIES_MAX", 20)
     runs.tell(Note(text="kept"))
     runs.begin(run)
@@ -365,6 +370,8 @@ def test_asks_of_a_durable_actor_take_effect_once_and_its_failures_come_back(vir
         )
         return [type(each).__name__ if isinstance(each, Exception) else each for each in found]
 
+    virtual.allow_failures(ZeroDivisionError, "other")
+    virtual.allow_failures("Release", "other")
     virtual.add("other", Ledger)
     runs.script(run)
     virtual.ask("runs:1", Go())
@@ -373,6 +380,8 @@ def test_asks_of_a_durable_actor_take_effect_once_and_its_failures_come_back(vir
 
 
 def test_an_ask_whose_handler_has_failed_is_made_again_by_a_retry(virtual, runs):
+    virtual.allow_failures(ActorFailed, "runs")
+    virtual.allow_failures(ZeroDivisionError, "other")
     virtual.add("other", Ledger)
     runs.begin(lambda self, go: self.ask(self.other, Crash()))
     assert runs.status().status == "parked"
@@ -393,6 +402,8 @@ class UnsteadyStock(Actor, durable=True):
 
 
 def test_a_retry_repeats_the_asks_that_have_failed_and_not_the_one_that_was_refused(virtual, runs):
+    virtual.allow_failures(ActorFailed, "runs")
+    virtual.allow_failures(ZeroDivisionError, "other")
     virtual.add("other", UnsteadyStock)
     runs.begin(lambda self, go: self.gather(*(self.ask(self.other, Reserve()) for _ in range(3))))
     assert (runs.status().status, len(calls)) == ("parked", 3)
@@ -528,6 +539,7 @@ def test_a_step_that_loses_a_race_keeps_its_retries_for_a_later_await(virtual, r
         await self.sleep(10)
         return len(calls), await charging
 
+    virtual.allow_failures(OSError, "runs")
     assert runs.finish(run, failures=[OSError()], within=20) == (1, "receipt-1")
 
 
@@ -537,6 +549,7 @@ def test_results_wait_for_a_parked_run_in_their_order(virtual, runs):
         await steps[0]
         return 1 // divisor * len(await self.gather(*steps))
 
+    virtual.allow_failures(ZeroDivisionError, "runs")
     runs.begin(run)
     runs.crash()
     runs.retry(lambda self, go: run(self, go, 1))
@@ -550,6 +563,7 @@ def test_a_with_block_that_sets_a_context_variable_stays_within_its_run(runs):
             inside = str(decimal.Decimal(1) / 3)
         return inside, decimal.getcontext().prec
 
+    runs.stage.allow_failures(OSError, "runs")
     kinds.failures[:] = [OSError()] * 2
     for digits in (2, 4):
         runs.begin(run, str(digits), digits)
@@ -562,6 +576,7 @@ def test_a_compensation_that_is_not_awaited_is_made_before_a_refusal_ends_the_ru
         self.step(charge, -5, retries=1)
         raise Declined("no")
 
+    runs.stage.allow_failures(OSError, "runs")
     runs.begin(run, failures=[OSError()])
     runs.crash()
     runs.expect_error(Declined)

@@ -261,6 +261,7 @@ def test_a_time_does_not_repeat_a_run_that_has_its_key(virtual):
 
 
 def test_a_start_that_the_run_no_longer_takes_is_parked(virtual, monkeypatch):
+    virtual.allow_failures(TypeError, "bills")
     virtual.allow_failures = True
     virtual.add("bills", Billing, shards=1)
     virtual.run(1)

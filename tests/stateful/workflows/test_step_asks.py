@@ -46,6 +46,7 @@ def add_nodes(stage):
 
 
 def test_a_step_asks_each_sort_of_node_and_a_key_makes_its_attempts_count_once(simulated):
+    simulated.allow_failures(ConnectionError, "runs")
     add_nodes(simulated)
 
     assert result_of(simulated, 1, node="plain", has_key=False) == 2
@@ -64,6 +65,7 @@ def test_a_step_asks_each_sort_of_node_and_a_key_makes_its_attempts_count_once(s
     ],
 )
 def test_the_step_gets_the_error_of_its_ask(virtual, fields, error, text):
+    virtual.allow_failures("Add", "nobody")
     add_nodes(virtual)
 
     with pytest.raises(error, match=text):

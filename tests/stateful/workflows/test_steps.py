@@ -85,6 +85,7 @@ def seen(stage, till, after=20):
 
 
 def test_one_result_comes_as_a_message_and_all_attempts_have_one_key(virtual, till):
+    virtual.allow_failures(OSError, "till")
     kinds.failures[:] = [OSError("down")] * 2
     key = virtual.ask(till, Pay())
     assert seen(virtual, till, 2.9) == []
@@ -104,6 +105,8 @@ def test_one_result_comes_as_a_message_and_all_attempts_have_one_key(virtual, ti
     ],
 )
 def test_a_step_that_fails_says_why(virtual, till, how, failures, error, count):
+    virtual.allow_failures(OSError, "till")
+    virtual.allow_failures("NotStorable", "till")
     kinds.failures[:] = failures
     virtual.ask(till, Pay(how=how))
     (message,) = seen(virtual, till)
@@ -232,6 +235,7 @@ class Customers(Actor, durable=True, keyed=True):
 
 @pytest.mark.parametrize("crashes", [False, True])
 def test_the_step_of_the_handler_that_erases_gets_its_attempts_and_reaches_no_successor(virtual, shards, crashes):
+    virtual.allow_failures(OSError, "till")
     virtual.add("till", Customers, shards=1)
     kinds.failures[:] = [OSError()] * 2
     key = virtual.ask("till:1", Pay(how="erase"))
@@ -248,6 +252,7 @@ def test_the_step_of_the_handler_that_erases_gets_its_attempts_and_reaches_no_su
 
 
 def test_such_a_step_is_parked_when_it_fails_and_its_retry_stores_no_entity(virtual, shards):
+    virtual.allow_failures(OSError, "till")
     virtual.add("till", Customers, shards=1)
     kinds.failures[:] = [OSError("down")] * 3
     key = virtual.ask("till:1", Pay(how="erase"))
@@ -260,6 +265,7 @@ def test_such_a_step_is_parked_when_it_fails_and_its_retry_stores_no_entity(virt
 
 
 def test_an_erasure_cancels_the_steps_of_earlier_handlers_with_a_warning(virtual, shards):
+    virtual.allow_failures(OSError, "till")
     virtual.add("till", Customers, shards=1)
     kinds.failures[:] = [OSError()]
     virtual.ask("till:1", Pay())
@@ -280,6 +286,7 @@ def test_a_refusal_parks_the_step_of_an_erased_entity_at_once_and_for_good(virtu
 
 
 def test_the_step_of_an_erased_entity_keeps_its_pauses_and_its_count_through_new_terms(virtual, shards):
+    virtual.allow_failures(OSError, "till")
     virtual.add("till", Customers, shards=1)
     kinds.failures[:] = [OSError()] * 9
     virtual.ask("till:1", Pay(how="erase"))

@@ -226,6 +226,7 @@ def test_a_second_attempt_that_ends_while_its_run_is_parked_is_not_made_again():
 
     kinds.script[:] = [run]
     with Simulated(1) as stage:
+        stage.allow_failures((ZeroDivisionError, ConnectionError), "runs")
         stage.add("runs", kinds.Scripted, shards=1)
         stage.start("runs:1", Go())
         stage.run(10)

@@ -250,6 +250,7 @@ def test_first_in_a_loop_awaits_each_step_once_and_still_cancels_its_losers(runs
         await self.sleep(go.number)
         return receipts
 
+    runs.stage.allow_failures(OSError, "runs")
     awaited = []
     awaits = execution.Execution.awaits
     monkeypatch.setattr(execution.Execution, "awaits", lambda *values: awaited.append(awaits(*values)))
@@ -315,6 +316,7 @@ def test_a_step_that_wakes_a_task_parks_the_run(runs):
         event = asyncio.Event()
         await asyncio.gather(event.wait(), self.step(event.set), return_exceptions=True)
 
+    runs.stage.allow_failures(RuntimeError, "runs")
     runs.begin(run)
     assert "only a run's own code may use" in runs.status().error
 
@@ -327,6 +329,7 @@ def test_no_step_fills_a_queue_of_its_run_without_a_word(virtual, runs, has_task
             await asyncio.gather(self.sleep(0))
         await self.step(lambda: queue.put_nowait(1))
 
+    virtual.allow_failures(TypeError, "runs")
     runs.begin(run)
     assert "gets the run's Queue" in (runs.status().error if has_tasks else str(virtual.logged("step_shares_object")))
 
@@ -337,6 +340,7 @@ def test_httpx_in_a_run_parks_it_before_it_connects(runs):
             async with httpx.AsyncClient(trust_env=False) as client:
                 await client.get(f"http://127.0.0.1:{go.number}")
 
+    runs.stage.allow_failures(TypeError, "runs")
     with socket.create_server(("127.0.0.1", 0)) as server:
         runs.begin(run, number=server.getsockname()[1])
     assert "cannot use a socket" in runs.status().error
@@ -418,6 +422,7 @@ async def fails_through_a_finally(self, go):
 
 @pytest.mark.parametrize("run", [each for name, each in list(globals().items()) if name.startswith("fails_")])
 def test_the_error_of_a_step_in_a_task_parks_the_run_and_a_retry_makes_that_step_again(virtual, runs, run):
+    virtual.allow_failures((OSError, ExceptionGroup), "runs")
     runs.begin(run, failures=[OSError("down")], then_s=5)
     status = runs.status()
     assert (status.status, "OSError: down" in status.error) == ("parked", True)
@@ -522,6 +527,7 @@ def test_a_new_step_in_a_task_needs_patched(runs, is_patched):
 
         return lambda self, go: asyncio.gather(work(self), work(self))
 
+    runs.stage.allow_failures("the new code", "runs")
     runs.begin(version(False))
     runs.begin(version(True), "2")
     runs.result("2")

@@ -62,6 +62,7 @@ def test_a_run_that_waits_for_a_lock_in_a_global_dict_is_parked_and_does_not_han
         async with ACCOUNTS["ada"]:
             await asyncio.sleep(0.9)
 
+    runs.stage.allow_failures(TypeError, "runs")
     runs.begin(run)
     runs.begin(run, "2")
     assert "all runs share the Lock `ACCOUNTS`" in runs.status("2").error

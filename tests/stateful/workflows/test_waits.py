@@ -137,6 +137,7 @@ async def a_lambda_takes_keywords_and_may_name_a_variable_without_a_value(self):
 
 @pytest.mark.parametrize("program", list(filter(inspect.iscoroutinefunction, globals().values())))
 def test_a_program_sees_the_same_in_a_replay(runs, program):
+    runs.stage.allow_failures((ValueError, TypeError, OSError), "runs")
     after_a_crash(runs, program)
 
 
@@ -145,5 +146,6 @@ def test_a_run_that_awaits_no_command_shows_its_timeout_and_not_the_pause_of_a_s
         self.step(int, "x", retries=1)
         await asyncio.wait_for(asyncio.Event().wait(), 99)
 
+    runs.stage.allow_failures(ValueError, "runs")
     runs.begin(run)
     assert runs.status().waits_for == "timeout"

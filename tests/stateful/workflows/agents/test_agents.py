@@ -276,6 +276,8 @@ def test_an_agent_that_does_not_emit_leaves_the_feed_empty(ai, talks):
     ("category", "status", "requests"), [("ModelRateLimitError", 429, 4), ("ModelAuthenticationError", 401, 1)]
 )
 def test_an_error_keeps_its_class_and_is_retried_if_that_may_help(ai, talks, category, status, requests):
+    talks.stage.allow_failures("ModelRateLimitError", "runs")
+    talks.stage.allow_failures("ModelAuthenticationError", "runs")
     kind = getattr(ai.exceptions, category)
     agent = talks.agent(ai.ModelHTTPError.for_category(kind, status_code=status, model_name="local"))
 
@@ -291,6 +293,7 @@ def test_an_error_keeps_its_class_and_is_retried_if_that_may_help(ai, talks, cat
 
 @pytest.mark.parametrize("others", [{}, {"refund": {"order": 1}}, {"slow": {}}], ids=["alone", "after", "before"])
 def test_a_failed_tool_parks_the_run_and_a_retry_calls_it_again(talks, others):
+    talks.stage.allow_failures(OSError, "runs")
     agent = talks.agent({"look": {}, **others}, "{}", tools=[refund])
     outages = [OSError("no database")] * 2
 
@@ -325,6 +328,7 @@ def test_a_wrong_option_is_named(options, text):
 @pytest.mark.parametrize("way", ["run", "run_stream"])
 @pytest.mark.parametrize("connection", ["new", "pooled"])
 def test_an_agent_without_the_capability_is_named_with_the_fix(ai, talks, way, connection):
+    talks.stage.allow_failures((TypeError, RuntimeError), "runs")
     from pydantic_ai.models.function import FunctionModel
 
     async def connect():
@@ -354,14 +358,17 @@ def test_an_agent_with_the_capability_is_not_blamed_for_a_thread(talks):
     async def instructions():
         return await asyncio.to_thread(str)
 
+    talks.stage.allow_failures(TypeError, "runs")
     assert "give the function to self.step" in talks.answer(talks.agent("Hi", instructions=instructions)).error
 
 
 def test_max_concurrency_is_refused(talks):
+    talks.stage.allow_failures("UserError", "runs")
     assert "model_steps(limit=...)" in talks.answer(talks.agent("Hi", max_concurrency=1)).error
 
 
 def test_a_workflow_without_the_signal_for_approvals_is_told_of_it(ai, talks, monkeypatch):
+    talks.stage.allow_failures("UserError", "runs")
     monkeypatch.setattr(
         Talk,
         "__zactor_run_messages__",
@@ -382,6 +389,7 @@ def test_a_toolset_whose_calls_would_be_no_steps_is_refused_with_a_fix_that_work
             calls.append(name)
             return "called"
 
+    talks.stage.allow_failures("UserError", "runs")
     assert "DynamicToolset" in talks.answer(talks.agent({"refund": {"order": 1}}, "{}", toolsets=[Own()])).error
     dynamic = ai.toolsets.DynamicToolset(lambda ctx: Own(), id="own", per_run_step=per_run_step)
     talks.deploy(talks.agent({"refund": {"order": 1}}, "{}", toolsets=[dynamic]))

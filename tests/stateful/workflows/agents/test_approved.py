@@ -99,6 +99,7 @@ def test_a_call_keeps_its_value_where_that_is_exact(ai, talks, case):
 
 @pytest.mark.parametrize("case", REFUSED)
 def test_a_call_that_would_get_other_arguments_parks_its_run(ai, talks, case):
+    talks.stage.allow_failures("UserError", "runs")
     old, new, arguments, path = REFUSED[case]
     approve_after_deploy(ai, talks, old, new, arguments)
     status = talks.until_answered()
@@ -124,6 +125,7 @@ def test_a_parked_call_runs_after_a_retry(ai, talks, way, result):
         with tool_steps("refund", new_arguments=True):
             return (await agent_with(ai, talks, taking(Cents, 700), {}).run("Hello")).output
 
+    talks.stage.allow_failures("UserError", "runs")
     approve_after_deploy(ai, talks, taking(Cents, 500), taking(Cents, 700), {})
     assert talks.until_answered().status == "parked"
     talks.deploy(agent_with(ai, talks, taking(Cents, 500), {}) if way == "old tool" else accept)
@@ -194,6 +196,7 @@ def test_values_of_factories_do_not_hold_up_a_call(ai, talks, is_alone):
 
 @pytest.mark.parametrize(("default", "status"), [(None, "running"), (5, "parked")])
 def test_a_history_without_digests_compares_the_shown_defaults(ai, talks, monkeypatch, default, status):
+    talks.stage.allow_failures("UserError", "runs")
     from zactor.stateful.workflows.agents import steps
 
     def older_step(name, work, *more):

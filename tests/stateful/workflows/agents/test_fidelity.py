@@ -67,6 +67,7 @@ def test_a_replay_gives_the_messages_their_old_times(ai, talks):
 
 @pytest.mark.parametrize("way", ["run", "run_stream", "failure"])
 def test_a_later_question_has_stable_times_and_leaves_the_earlier_ones(ai, talks, way):
+    talks.stage.allow_failures(ZeroDivisionError, "runs")
     last = {"divide": {}} if way == "failure" else {"final_result": {"response": 2}}
     tools = [ai.Tool(lambda: 1 / 0, name="divide")]
     agent = talks.agent({"final_result": {"response": 1}}, {"unknown": {}}, last, output_type=int, tools=tools)

@@ -84,6 +84,7 @@ def test_the_calls_of_an_agent_that_fails_end_in_the_feed(talks):
         await asyncio.sleep(1)
         raise OSError("down")
 
+    talks.stage.allow_failures(OSError, "runs")
     agent = talks.agent({"refund": {}, "broken": {}}, tools=[refund, broken])
 
     async def ask(_workflow):
