@@ -289,7 +289,7 @@ TWINS = {
 
 @pytest.mark.parametrize(("each", "text", "name"), BUGS.values(), ids=BUGS)
 def test_a_bug_fails_and_its_report_names_the_entry_that_allows_it(folder, each, text, name):
-    result = faultless(written(folder, plain(each)))
+    result = faultless(written(folder, plain(each)), 0 if "echo" in each else 3)  # that grows slowly at first
 
     assert (result.verdict, result.is_faultless) == ("violation", True)
     assert any(text in trouble.sentence() for trouble in result.unexplained), result.unexplained
