@@ -248,8 +248,8 @@ def secrets_of_this_file_only() -> Iterator[None]:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def no_notice_of_our_own_variables() -> Iterator[None]:
-    """`zactor sim` names the variables that change in a user's files, and in this process our tools are such files."""
+def no_trouble_of_our_own_variables() -> Iterator[None]:
+    """`zactor sim` fails for variables that change in a user's files, and in this process our tools are such files."""
     is_users = shared_variables._is_users
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(shared_variables, "_is_users", lambda file: is_users(file) and "/tests/support/" not in file)
