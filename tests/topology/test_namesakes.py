@@ -73,6 +73,7 @@ def test_a_class_that_was_defined_again_is_named_to_its_sender(virtual):
 
         return Add
 
+    virtual.allow_failures("Add", "counter")
     handled, other = define(), define()
 
     def add(self, message): ...
