@@ -199,6 +199,16 @@ class Guest(Workload):
         return self.front
 
 
+class Reader(Guest):
+    async def run(self) -> None:
+        self.subscribe(self.front, "sales")
+        await super().run()
+
+    @on
+    def sold(self, message: Sale) -> None:
+        pass
+
+
 class Shopper(Guest):
     front: Keyed[Serve]
 
@@ -280,6 +290,7 @@ TWINS = {
     "children have a bound": "(name := f'c{self.rng.randrange(40)}') in self.kept "
     "or self.kept.append(self.spawn(Back, name) and name)",
     "some asks time out": "self.ask(back, Back.work(span_s=0.2 * self.rng.random()), timeout_s=0.1)",
+    "asks begin to succeed late": "n % 8 == 1 and self.ask(back, Back.work(span_s=0 if n > 150 else 1), timeout_s=0.1)",
     "asks are withdrawn": "self.hedge()",
     "the stock runs out": "self.ask(back, Back.refuse(does=n > 5))",
     "some errors are logged": "n % 3 and self.log.error('failed')",
@@ -294,6 +305,12 @@ def test_a_bug_fails_and_its_report_names_the_entry_that_allows_it(folder, each,
     assert (result.verdict, result.is_faultless) == ("violation", True)
     assert any(text in trouble.sentence() for trouble in result.unexplained), result.unexplained
     assert {trouble.allow[0] for trouble in result.unexplained} == {name}
+
+
+def test_a_client_counts_as_a_subscriber_although_it_is_stopped(folder):
+    file = written(folder, plain("self.publish(self.sales, Sale(key='other'))"), workload="Reader")
+
+    assert faultless(file).unexplained == ()
 
 
 def test_an_allowed_trouble_fails_nothing(folder):

@@ -116,7 +116,8 @@ class FaultlessCourse:
             self._go_on(sim.now_ns - began_ns, has_ended)
             last = self._inventory()
             self._quickening = quickening(self._first, self._half, last)
-            if not self._quickening and all(each.sort == "remark" for each in self._findings(last)):
+            is_unsure = self._quickening or self._witness.awaits_more_attempts()
+            if not is_unsure and all(each.sort == "remark" for each in self._findings(last)):
                 break
         self._ended_s = self._now_s()
 

@@ -20,7 +20,7 @@ from zactor.errors import AskTimeout, Refused, is_own_module
 from zactor.judges.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 from zactor.kernel.actors.waits import timer_name
 from zactor.kernel.caller import watch_inputs, watch_results
-from zactor.kernel.cell import WITHDRAWN, Cell, Mail, Wait, mails_of
+from zactor.kernel.cell import WITHDRAWN, Cell, Mail, Published, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.hooks import InputPlace
 from zactor.kernel.queries.holdings import all_publications, all_timers
@@ -111,6 +111,7 @@ class OutcomeWitness(KernelWitness):
         self._handled: dict[tuple[str, int], tuple[str, float]] = {}  # by actor and id: the message, and its time
         self._errors: dict[tuple[str, int], str] = {}  # by actor and id: the first error that its handler has logged
         self._functions: dict[tuple[str, int], str] = {}  # of the open operations, by client and id
+        self._published: set[str] = set()  # the classes that a subscriber has taken, which may have gone since
         self._gone: defaultdict[str, _Ends] = defaultdict(_Ends)  # the dead letters of each actor that is away
         self._runs: dict[str, WorkSort] = {}  # the runs of workflows that only a signal can wake
 
@@ -128,6 +129,8 @@ class OutcomeWitness(KernelWitness):
                 self._handled[cell.name, each.id] = name, self._now_s()
                 traffic = self._traffic.setdefault((node_of(cell.name), name), _Traffic(_is_users(cell, each.message)))
                 self._gone.pop(cell.name, None)
+                if isinstance(each, Published):
+                    self._published.add(name)
                 traffic.count += 1
                 traffic.last_s = self._now_s()
                 self._ends[_delivery(cell.name, name)].add_good(self._now_s())
@@ -138,7 +141,9 @@ class OutcomeWitness(KernelWitness):
         if wait.target is not None:
             name = shown_name(wait.message)
             is_internal = getattr(wait.message, "wire", "").startswith("$")
-            if is_internal or (is_refusal and node == CLIENTS):  # a workload judges its refusals itself
+            if (
+                is_internal or wait.target.name[0] == "@" or (is_refusal and node == CLIENTS)
+            ):  # a workload judges its refusals itself
                 return
             target = node_of(wait.target.name)
             sort = WorkSort(target, f"ask of {name} from {node} to {target} succeeded", name)
@@ -266,7 +271,7 @@ class OutcomeWitness(KernelWitness):
         for actor, sort in self._runs.items():
             found[sort].add_bad(self._now_s(), f"{actor} still waits", may_be_meant=True)
         for sort, reach in self._publications():
-            if reach.subscribers != []:
+            if reach.subscribers != [] or sort.name in self._published:
                 found[sort].add_good(self._now_s())
             elif found[sort].good_s is None:
                 key = "" if reach.key is None else f"one had the key {reach.key!r}"
