@@ -286,6 +286,7 @@ TWINS = {
     "a stream is closed": "self.read_one(keeps=False)",
     "a loop reads a stream": "n == 3 and self.tell(self.ref, Front.read_all())",
     "a request starts one loop": "n == 3 and self.tell(self.ref, Front.loop())",
+    "a loop begins late": "n == 120 and self.every(0.1, Front.tick())",
     "timers run out": "self.after(40, Front.tick())",
     "children have a bound": "(name := f'c{self.rng.randrange(40)}') in self.kept "
     "or self.kept.append(self.spawn(Back, name) and name)",

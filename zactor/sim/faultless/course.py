@@ -101,6 +101,7 @@ class FaultlessCourse:
         self._began_s = self._now_s()
         self._half_s = self._began_s
         self._ended_s = self._began_s
+        self._is_whole = False
         self._quickening: dict[tuple[str, str], int] = {}  # by node and class: the count of the second half
 
     def work(self, load: ClientLoad, for_ns: int, has_ended: Callable[[], bool]) -> None:
@@ -113,13 +114,17 @@ class FaultlessCourse:
         for _ in range(load.halvings + 1):
             self._half = last
             self._half_s = self._now_s()
-            self._go_on(sim.now_ns - began_ns, has_ended)
+            quarter_ns = (sim.now_ns - began_ns) // 2
+            self._go_on(quarter_ns, has_ended)
+            late = self._witness.message_counts()
+            self._go_on(quarter_ns, has_ended)
             last = self._inventory()
-            self._quickening = quickening(self._first, self._half, last)
+            self._quickening = quickening(self._first, self._half, late, last)
             is_unsure = self._quickening or self._witness.awaits_more_attempts()
             if not is_unsure and all(each.sort == "remark" for each in self._findings(last)):
                 break
         self._ended_s = self._now_s()
+        self._is_whole = not load.halvings
 
     def rest(self, heal_ns: int) -> Iterator[Trouble]:
         """Wait at most `heal_ns` for the system's rest, and yield the troubles and the remarks."""
@@ -142,14 +147,14 @@ class FaultlessCourse:
         old = {each.kind: each for key, each in unfinished.items() if sim.now_ns - since_ns[key] >= heal_ns // 2}
         yield from (replace(each, what=each.what + late) for each in (*old.values(), *endless))
         yield from grown
-        yield from self._witness.failing_work(self._half_s)
+        yield from self._witness.failing_work(self._half_s, is_whole=self._is_whole)
         yield from self._witness.silent_paths(self._began_s, self._half_s, self._ended_s)
 
     def remarks(self) -> Iterator[Trouble]:
         """Yield what looks wrong while the clients work, for a run that has begun with a fault. That needs no rest."""
         grown = (each for each in growing(self._first, self._half, self._inventory()) if each.sort == "remark")
         silent = self._witness.silent_paths(0.0, self._half_s, self._ended_s)
-        for each in (*grown, *self._witness.failing_work(self._half_s), *silent):
+        for each in (*grown, *self._witness.failing_work(self._half_s, is_whole=True), *silent):
             yield replace(each, sort="remark")
 
     def _endless_traffic(self, end_ns: int) -> list[Trouble]:

@@ -59,9 +59,9 @@ class WorkSort(NamedTuple):
 
 @dataclass(slots=True)
 class _Ends:
-    """The ends of one sort of work: their totals, the time of the last success, and the bad ends since then."""
+    """The ends of one sort of work: all bad ones, the time of the last success, and the bad ones since then."""
 
-    total: int = 0
+    bad_times_s: tuple[float, ...] = ()  # the last `ATTEMPTS_MIN`
     bad_total: int = 0
     good_s: float | None = None
     bad_count: int = 0
@@ -71,7 +71,6 @@ class _Ends:
     may_be_meant: bool = False  # the first bad end was a choice of the program, such as a refusal
 
     def add_good(self, at_s: float) -> None:
-        self.total += 1
         self.good_s = at_s
         self.bad_count = 0
 
@@ -80,7 +79,7 @@ class _Ends:
             self.first_bad_s = at_s
             self.detail = detail
             self.may_be_meant = may_be_meant
-        self.total += count
+        self.bad_times_s = (*self.bad_times_s, *[at_s] * min(count, ATTEMPTS_MIN))[-ATTEMPTS_MIN:]
         self.bad_total += count
         self.bad_count += count
         self.bad_s = at_s
@@ -206,10 +205,11 @@ class OutcomeWitness(KernelWitness):
         unsure = (each for each in self._all_ends().values() if each.good_s is None and each.bad_count < ATTEMPTS_MIN)
         return any(each.bad_s > self._now_s() / 2 for each in unsure)
 
-    def failing_work(self, half_s: float) -> Iterator[Trouble]:
+    def failing_work(self, half_s: float, *, is_whole: bool = False) -> Iterator[Trouble]:
         """Yield the sorts of work that have not succeeded since `half_s`, the middle of the clients' time.
 
         Work that has succeeded before may end by the program's choice, as sales do with the stock. That is a remark.
+        So is work that often fails, if the load `is_whole`: a shorter one may end before a group has its first leader.
         """
         for sort, ends in self._all_ends().items():
             kind = f"no {sort.what}"
@@ -225,8 +225,10 @@ class OutcomeWitness(KernelWitness):
                 since = "" if ends.good_s is None else f" after {ends.good_s:.1f} s"
                 what = f"{kind}{since}, in {counted(ends.bad_count, 'attempt')}"
                 yield replace(trouble, sort="remark" if since and ends.may_be_meant else "failing_work", what=what)
-            elif ends.bad_total >= ATTEMPTS_MIN and ends.bad_s >= half_s and not ends.may_be_meant:
-                what = f"not each {sort.what}: {ends.bad_total:,} of {ends.total:,} ended badly"
+            elif (
+                is_whole and ends.bad_total >= ATTEMPTS_MIN and ends.bad_times_s[0] >= half_s and not ends.may_be_meant
+            ):
+                what = f"not each {sort.what}: {ends.bad_total:,} ended badly"
                 yield replace(trouble, kind=f"not each {sort.what}", what=what)
         for actor, ends in self._gone.items():
             if ends.bad_count >= ATTEMPTS_MIN and ends.bad_s >= max(half_s, ends.first_bad_s + GONE_S_MIN):

@@ -29,6 +29,9 @@ GROWTH_MIN = 8
 PACE_PERCENT_MIN = 60
 """It must also have kept so much of its gain for each operation. A holding with a bound gains ever less."""
 
+DEVIATIONS = 2
+"""A count of messages has risen only if it has gained so many standard deviations of random arrivals."""
+
 _CONTAINERS = (list, dict, set, deque)
 
 
@@ -122,11 +125,22 @@ def growing(first: Inventory, half: Inventory, last: Inventory) -> Iterator[Trou
             )
 
 
-def quickening(first: Inventory, half: Inventory, last: Inventory) -> dict[tuple[str, str], int]:
-    """Return the messages that have come twice as often in the second half as in the first, with their late counts."""
+def quickening(
+    first: Inventory, half: Inventory, late: Counter[tuple[str, str]], last: Inventory
+) -> dict[tuple[str, str], int]:
+    """Return the messages that come ever more often, with their counts in the second half of the load.
+
+    `late` has the messages up to the middle of that half. A loop that has only begun late is steady by then.
+    """
     early = half.messages - first.messages
-    late = last.messages - half.messages
-    return {key: count for key, count in late.items() if count >= 2 * early[key] + GROWTH_MIN}
+    third = late - half.messages
+    found = {}
+    for key, fourth in (last.messages - late).items():
+        gain = fourth - third[key]
+        is_no_chance = gain > 0 and gain**2 >= DEVIATIONS**2 * (fourth + third[key])
+        if is_no_chance and 0 < 2 * early[key] <= third[key] + fourth and 5 * gain >= third[key]:
+            found[key] = third[key] + fourth
+    return found
 
 
 def endless_traffic(node: str, message: str, count: int, span_s: float) -> Trouble:
