@@ -48,6 +48,9 @@ HALVINGS = 3
 WHOLE_EVERY = 10
 """In one of so many seeds the clients work for the whole time in any case, which shows slow leaks and rare work."""
 
+REST_EVENTS_MAX = 100_000
+"""Messages that keep their pace for so many events count as endless, also before `heal` is over."""
+
 FAULT_NS = SECOND_NS
 RECOVERED_NS = 4 * SECOND_NS
 """A single fault comes after the first of these times, and lasts as long. The course begins after the second."""
@@ -141,12 +144,12 @@ class FaultlessCourse:
             since_ns = {each: since_ns.get(each, sim.now_ns) for each in unfinished}
             grown = list(growing(self._first, self._half, self._inventory()))
             is_unsure = any(each.sort != "remark" for each in grown) or self._witness.awaits_more_attempts()
-            if sim.now_ns >= end_ns or not (has_stayed or is_unsure):
+            if endless or sim.now_ns >= end_ns or not (has_stayed or is_unsure):
                 break
-        late = f" {heal_ns / SECOND_NS:g} s after the clients stopped"
+        late = f" {self._now_s() - self._ended_s:.0f} s after the clients stopped"
         old = {each.kind: each for key, each in unfinished.items() if sim.now_ns - since_ns[key] >= heal_ns // 2}
         yield from (replace(each, what=each.what + late) for each in (*old.values(), *endless))
-        yield from grown
+        yield from (each for each in grown if sim.now_ns >= end_ns or each.sort == "remark")
         yield from self._witness.failing_work(self._half_s, is_whole=self._is_whole)
         yield from self._witness.silent_paths(self._began_s, self._half_s, self._ended_s)
 
@@ -158,10 +161,11 @@ class FaultlessCourse:
             yield replace(each, sort="remark")
 
     def _endless_traffic(self, end_ns: int) -> list[Trouble]:
-        """Wait while some quickening messages keep their last pace, and return those that do so until `end_ns`."""
+        """Wait while some quickening messages keep their last pace, and return those that do so to the end."""
         span_s = self._ended_s - self._half_s
         going = self._quickening
-        while going and span_s and self._sim.now_ns < end_ns:
+        events_max = self._sim.inputs() + REST_EVENTS_MAX
+        while going and span_s and self._sim.now_ns < end_ns and self._sim.inputs() < events_max:
             before = self._witness.message_counts()
             self._go_on(round(span_s * SECOND_NS), None)
             came = self._witness.message_counts() - before
