@@ -635,9 +635,8 @@ class Stage(RunCalls):
                         f"suggest an endless loop; busiest: {self._busiest()}"
                     )
         if self._escapes:
-            escape = SimulationEscape(self._escapes[0])
-            self._note_error(escape)
-            raise escape
+            self.allow_failures(SimulationEscape)  # the test gets it here
+            raise SimulationEscape(self._escapes[0])
         self._raise_if_broken()
 
     def _raise_if_broken(self) -> None:
