@@ -86,6 +86,7 @@ def test_live_they_have_the_same(virtual: Stage, tmp_path: Path, monkeypatch: py
         with httpx.Client(base_url=address, timeout=60, trust_env=False) as web:
             live = answers(web)
     virtual.add_topology(TOPOLOGY)
+    virtual.allow_failures((KeyError, zactor.UserError), "web")
 
     assert answers(virtual.asgi("web")) == live
 

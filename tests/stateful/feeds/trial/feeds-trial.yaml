@@ -21,6 +21,8 @@ sim:
   for: 20s
   heal: 120s
   damage: 0
+  # Some attempts fail on purpose. The invariant reads these variables, and no entity.
+  allow: [ConnectionError, calls, numbers, items, screens, counts, ReadersSeeWhatSucceeded]
   without: [double, reorder]
   sharding: {talks: {copies: [1, 1, 1, 3]}}
   operators: {rooms: [remove, restore], talks: [remove]}

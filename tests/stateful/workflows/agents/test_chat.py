@@ -29,6 +29,7 @@ def chat(ai, monkeypatch):
 
 
 def test_a_question_that_the_model_refuses_leaves_the_conversation_unless_a_tool_was_called(ai, chat, virtual):
+    virtual.allow_failures(ai.ModelHTTPError, "chats")
     from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
     requests = []
