@@ -16,6 +16,7 @@ nodes:
 sim:
   workload: ./consistency_lesson.py:User
   clients: 2
+  for: 35s
   links: {store: kv}
   settings: {level: "${level}", bound: 500ms}
   judges: ["${judge}"]

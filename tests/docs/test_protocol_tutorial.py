@@ -40,7 +40,12 @@ def test_every_line(place):
     seed = ""
     for each in examples(PAGE):
         if each.language == "console" and each.section in ("let-the-simulator-try", "find-the-cause-in-the-logs"):
-            seed = seed or re.search(r"seed (\d+) +violation", reader.type("", "zactor sim --seeds 1..10", []))[1]
+            seed = (
+                seed
+                or re.search(r"seed (\d+) +violation.* \d\d+ faults", reader.type("", "zactor sim --seeds 1..10", []))[
+                    1
+                ]
+            )
             reader.follow([each._replace(text=with_any_numbers(each.text, seed))])
         else:
             reader.follow([each])

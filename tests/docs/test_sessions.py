@@ -134,7 +134,9 @@ def follow(blocks: Iterable[Example], checkout: Place) -> None:
 def said(command: str, place: Place) -> list[str]:
     """What a command writes."""
     process = place.start(forking(f"{{ {command}; }}"), stderr=subprocess.STDOUT)
-    return plain(process.communicate(timeout=TIMEOUT_S)[0].decode().splitlines(), place)
+    lines = process.communicate(timeout=TIMEOUT_S)[0].decode().splitlines()
+    # A forked command cannot start Python again with the hash seed of a recording, and says so.
+    return plain([line for line in lines if "which had PYTHONHASHSEED=" not in line], place)
 
 
 def install(place: Place) -> None:

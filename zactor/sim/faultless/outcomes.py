@@ -90,6 +90,7 @@ class _Traffic:
     """The messages of one class that the actors of one node have taken."""
 
     is_users: bool
+    is_upkeep: bool  # of a shipped kind, such as heartbeats, which grow while its groups find their leaders
     count: int = 0
     last_s: float = 0.0
 
@@ -126,7 +127,8 @@ class OutcomeWitness(KernelWitness):
             if each.id and each.message is not None and (cell.name, each.id) not in self._handled:
                 name = message_name(each.message)
                 self._handled[cell.name, each.id] = name, self._now_s()
-                traffic = self._traffic.setdefault((node_of(cell.name), name), _Traffic(_is_users(cell, each.message)))
+                key = node_of(cell.name), name
+                traffic = self._traffic.get(key) or self._traffic.setdefault(key, _new_traffic(cell, each.message))
                 self._gone.pop(cell.name, None)
                 if isinstance(each, Published):
                     self._published.add(name)
@@ -243,8 +245,8 @@ class OutcomeWitness(KernelWitness):
                 )
 
     def message_counts(self) -> Counter[tuple[str, str]]:
-        """Return how many messages of each class each node has taken."""
-        return Counter({key: each.count for key, each in self._traffic.items() if key[0][0] != "@"})
+        """Return how many messages of each class each node has taken, without zactor's own upkeep."""
+        return Counter({key: each.count for key, each in self._traffic.items() if not each.is_upkeep})
 
     def silent_paths(self, began_s: float, half_s: float, ended_s: float) -> Iterator[Trouble]:
         """Yield a remark for each message of the user that a node did not get in the second half of the load."""
@@ -298,5 +300,7 @@ def _node_or_clients(actor: str) -> str:
     return CLIENTS if actor[0] == "@" else node_of(actor)
 
 
-def _is_users(cell: Cell, message: object) -> bool:
-    return cell.name[0] != "@" and not is_own_module(cell.kind.__module__) and is_users_message(message)
+def _new_traffic(cell: Cell, message: Any) -> _Traffic:
+    is_users = is_users_message(message)
+    is_of_users_node = cell.name[0] != "@" and not is_own_module(cell.kind.__module__)
+    return _Traffic(is_users and is_of_users_node, is_upkeep=not (is_users or is_of_users_node))
