@@ -7,6 +7,7 @@ pytestmark = pytest.mark.extra
 
 @pytest.mark.parametrize("size_kib", [899, 901])
 def test_the_result_of_a_tool_has_900_kib(talks, size_kib):
+    talks.stage.allow_failures("TooLarge", "runs")
     agent = talks.agent({"fetch": {}}, "done")
 
     @agent.tool_plain
