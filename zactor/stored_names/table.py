@@ -126,8 +126,8 @@ PLACES = {
     ("zactor.judges.transactions", "zactor.judges.transactions"): (
         "cycles graph isolation lists unread versions workload"
     ),
-    ("zactor.kernel", "zactor.kernel"): "addresses cell envelopes events hooks scheduler user_code",
-    ("zactor.kernel.actors", "zactor.kernel.actors"): "awaiting dispatcher left_threads topology_stamp waits",
+    ("zactor.kernel", "zactor.kernel"): "addresses cell envelopes events hooks scheduler",
+    ("zactor.kernel.actors", "zactor.kernel.actors"): "awaiting dispatcher left_threads topology_stamp user_code waits",
     ("zactor.kernel.asking", "zactor.kernel.asking"): "mapping numbered",
     ("zactor.kernel.connections", "zactor.kernel.connections"): "fragments lane link loans rights window",
     ("zactor.kernel.delivery", "zactor.kernel.delivery"): "backlogs busy deferring peers release_check",
