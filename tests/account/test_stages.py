@@ -275,6 +275,16 @@ def test_a_handler_has_a_minute_to_let_go_of_its_mailbox(world, seconds, is_repo
 
 
 @worlds
+def test_an_expected_exception_also_explains_the_node_that_gives_up_for_it(world):
+    def start(stage):
+        stage.allow_failures(Burnt)
+        stage.add("cold", ColdOven)
+        stage.run(120)
+
+    assert troubles_of(world, start) == ""
+
+
+@worlds
 def test_a_node_may_stop_by_itself_if_nobody_needs_it_afterwards(world):
     def leave(stage):
         stage.ask("oven", Oven.leave())

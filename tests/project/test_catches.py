@@ -1,4 +1,4 @@
-"""No catch in the code that runs actors hides a user's exception from the witness: see `user_code.py` of the kernel."""
+"""No catch in the code that runs actors hides a user's exception from the witness: see `report_raised`."""
 
 from __future__ import annotations
 
@@ -69,9 +69,7 @@ def test_each_catch_goes_through_the_door_or_has_a_reason():
 
 
 def test_only_the_door_tells_a_witness_of_an_exception():
-    assert [file for file, text in sources().items() if "witness.raised(" in text] == [
-        "zactor/kernel/actors/user_code.py"
-    ]
+    assert [file for file, text in sources().items() if "witness.raised(" in text] == ["zactor/kernel/hooks.py"]
 
 
 @pytest.mark.parametrize(

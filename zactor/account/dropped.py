@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from zactor.errors import is_own_file
-from zactor.kernel.actors.user_code import report_raised
+from zactor.kernel.hooks import report_raised
 from zactor.kernel.scheduler import turning_cell
 
 _NEVER_AWAITED = " was never awaited"

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from zactor.kernel.hooks import report_raised
+
 if TYPE_CHECKING:
     from zactor.actor import Actor
 
 
 def note_bug(actor: Actor, where: str, error: BaseException) -> None:
     """Tell the witness of the actor's process, if any, that the plugin's method `where` has raised an exception."""
-    from zactor.kernel.actors.user_code import report_raised  # an actor that runs has a kernel
-
     cell = actor._cell
     report_raised(cell.witness, cell.name, where, error)
 

@@ -21,7 +21,7 @@ def stragglers_in(unready: Mapping[str, str], work: Mapping[str, ActorWork]) -> 
     found = {}
     for node, because in unready.items():
         what = f"{node} has not become ready"
-        kind = f"{node_of(node)} is not ready"
+        kind = _unready_kind(node)
         allow = (node_of(node), node)
         found[node, ""] = Trouble(
             sort="straggler", kind=kind, what=what, allow=allow, actor=node, detail=detail_of(because)
@@ -29,6 +29,15 @@ def stragglers_in(unready: Mapping[str, str], work: Mapping[str, ActorWork]) -> 
     for actor, handler in holding_handlers(work):
         found[actor, handler.id] = holding_trouble(actor, handler, found.get((actor, handler.id)))
     return found
+
+
+def is_unready(trouble: Trouble) -> bool:
+    """Return whether a trouble is that of a node which has not become ready."""
+    return trouble.kind == _unready_kind(trouble.actor)
+
+
+def _unready_kind(node: str) -> str:
+    return f"{node_of(node)} is not ready"
 
 
 def holding_handlers(work: Mapping[str, ActorWork]) -> Iterator[tuple[str, OpenHandlers]]:

@@ -10,12 +10,13 @@ import contextlib
 import functools
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypeAlias
 
 from zactor.context import EventWithArguments, with_traceback
 from zactor.errors import class_path
-from zactor.kernel.actors.user_code import report_raised
-from zactor.kernel.cell import Cell, Mail
+from zactor.kernel.cell import FAILURES, Cell, Mail
+from zactor.kernel.hooks import report_raised
 from zactor.kernel.tap import digest_of
 from zactor.message import SEQUENCE_BITS, format_id
 from zactor.tracing.current import outgoing
@@ -79,6 +80,24 @@ def muted() -> Iterator[None]:
         yield
     finally:
         is_muted.reset(token)
+
+
+@dataclass(slots=True)
+class UserCall:
+    """The outcome of a call of user code. `error` is the exception that has ended it, if any."""
+
+    error: BaseException | None = None
+
+
+@contextlib.contextmanager
+def user_code(cell: Cell, where: str) -> Iterator[UserCall]:
+    """Catch the exception that ends a `with`, and tell the witness. `where` names the hook that the actor runs."""
+    call = UserCall()
+    try:
+        yield call
+    except FAILURES as error:
+        call.error = error
+        report_raised(cell.witness, cell.name, where, error)
 
 
 def log(

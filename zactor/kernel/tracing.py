@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from zactor.errors import is_own_module
-from zactor.kernel.actors.user_code import user_code
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.envelopes import shown_name
+from zactor.kernel.events import user_code
 from zactor.message import Opaque, format_id
 from zactor.tracing import failures
 from zactor.tracing.current import bindings, make_current

@@ -20,9 +20,9 @@ from zactor.clocks import hlc
 from zactor.context import with_traceback
 from zactor.debug import capture
 from zactor.debug.capture.listeners import Write, is_echo
-from zactor.kernel.actors.user_code import report_raised
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import StepOwner, stamps, step_owner
+from zactor.kernel.hooks import report_raised
 from zactor.live.logs import PRINTED, USER_MARK, Lines
 from zactor.tracing.current import entered, outgoing
 from zactor.tracing.w3c import log_fields

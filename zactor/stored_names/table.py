@@ -127,7 +127,7 @@ PLACES = {
         "cycles graph isolation lists unread versions workload"
     ),
     ("zactor.kernel", "zactor.kernel"): "addresses cell envelopes events hooks scheduler",
-    ("zactor.kernel.actors", "zactor.kernel.actors"): "awaiting dispatcher left_threads topology_stamp user_code waits",
+    ("zactor.kernel.actors", "zactor.kernel.actors"): "awaiting dispatcher left_threads topology_stamp waits",
     ("zactor.kernel.asking", "zactor.kernel.asking"): "mapping numbered",
     ("zactor.kernel.connections", "zactor.kernel.connections"): "fragments lane link loans rights window",
     ("zactor.kernel.delivery", "zactor.kernel.delivery"): "backlogs busy deferring peers release_check",

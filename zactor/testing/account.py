@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from zactor.account.expectations import Expectations
 from zactor.account.run_account import RunAccount
-from zactor.account.stragglers import Straggler
+from zactor.account.stragglers import Straggler, is_unready
 from zactor.account.troubles import Trouble, merged, node_of, unchecked
 from zactor.account.witness import KernelWitness
 from zactor.testing.unasked import FailureKind, is_within
@@ -58,7 +58,10 @@ class StageAccount:
                 what = f"`{method}` has got the name {name!r}, and there is no such actor.{did_you_mean(name, known)}"
                 account.add(unchecked(what, name))
         self._names = {}
-        troubles = [each for each in (*account, *expectations.unmet(())) if not self._is_allowed(each)]
+        found = (*account, *expectations.unmet(()))
+        meant = {each.actor for each in found if each.sort == "exception" and self._is_allowed(each)}
+        troubles = [each for each in found if not self._is_allowed(each)]
+        troubles = [each for each in troubles if not (is_unready(each) and each.actor in meant)]  # it has given up
         account.clear()
         return merged(troubles)
 

@@ -17,9 +17,9 @@ from zactor.clients.aio import AsyncClient
 from zactor.clients.blocking import Client
 from zactor.clients.connection import RunConnection
 from zactor.errors import UserError
-from zactor.kernel.actors.user_code import report_raised
 from zactor.kernel.caller import Caller, watch_results
 from zactor.kernel.cell import Cell, Wait
+from zactor.kernel.hooks import report_raised
 from zactor.live.book import Book, BookEntry
 from zactor.plugins.apart import within
 from zactor.testing.loop import END_S, LOOK_S, StageLoop

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 import httpx
 
-from zactor.kernel.actors.user_code import report_raised
 from zactor.kernel.formats.wire import GATEWAY, SHIELDED
+from zactor.kernel.hooks import report_raised
 from zactor.servers import sidecar
 from zactor.testing.loop import END_S
 

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from zactor.actor import Handler
-from zactor.kernel.actors.user_code import report_raised
 from zactor.kernel.cell import Cell, Mail, Task, Wait, mails_of
 from zactor.kernel.formats.work import THREADS_LEFT
+from zactor.kernel.hooks import report_raised
 from zactor.message import BUILT_IN, Message, decoder, format_id
 from zactor.values.phrases import counted
 from zactor.world import InThread, Iterate

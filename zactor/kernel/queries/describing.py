@@ -17,10 +17,10 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import ActorFailed, ActorStopped, Failure, Forbidden, Refused, UserError
-from zactor.kernel.actors.user_code import user_code
 from zactor.kernel.cell import Cell, RemoteAsk
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.envelopes import enclosed
+from zactor.kernel.events import user_code
 from zactor.kernel.formats.layouts import Layout, layout_of
 from zactor.kernel.formats.wire import Letter
 from zactor.kernel.queries.descriptions import (

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from zactor.kernel.cell import Cell, Task
-from zactor.kernel.topics.publishing import Reach
 from zactor.message import Message
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
+    from zactor.kernel.topics.publishing import Reach
 
 
 def all_timers(kernel: Kernel) -> Iterator[tuple[Cell, Message[object], int]]:

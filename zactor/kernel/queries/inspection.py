@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor
 from zactor.classes.callables import check_result
-from zactor.kernel.actors.user_code import user_code
 from zactor.kernel.actors.waits import timer_name
 from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Wait
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.events import user_code
 from zactor.kernel.formats.reports import ActorReport, LinkReport, ProcessInspection, TotalsReport
 from zactor.kernel.formats.work import A_THREAD, A_TIMER
 from zactor.message import format_id

@@ -25,11 +25,11 @@ import msgspec
 
 from zactor.actor import Handler
 from zactor.errors import Corrupt, TooLarge, Unhandled
-from zactor.kernel.actors.user_code import user_code
 from zactor.kernel.addresses import WhoLeads
 from zactor.kernel.asking.numbered import Numbering
 from zactor.kernel.cell import NOTHING, Cell, Mail, Published, Wait
 from zactor.kernel.envelopes import enclosed
+from zactor.kernel.events import user_code
 from zactor.kernel.formats.layouts import Layout, layout_of
 from zactor.kernel.runtime import class_of
 from zactor.kernel.versions import find_handler, read_message
