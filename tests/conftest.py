@@ -8,8 +8,10 @@ No test asserts a time, not even how long hypothesis may take for one example on
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import gc
+import importlib
 import re
 import shlex
 import signal
@@ -249,11 +251,20 @@ def secrets_of_this_file_only() -> Iterator[None]:
 
 @pytest.fixture(scope="session", autouse=True)
 def no_trouble_of_our_own_variables() -> Iterator[None]:
-    """`zactor sim` fails for variables that change in a user's files, and in this process our tools are such files."""
+    """`zactor sim` fails for variables that change in a user's files, and here all our tests are such files."""
     is_users = shared_variables._is_users
+    folder = f"{Path(__file__).parent}/"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(shared_variables, "_is_users", lambda file: is_users(file) and "/tests/support/" not in file)
+        patch.setattr(shared_variables, "_is_users", lambda file: is_users(file) and not file.startswith(folder))
         yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def guarded_modules_stay() -> None:
+    """The guard patches these once. pytester would drop them again if one of its runs were the first to import them."""
+    for name in ("dbm.gnu", "dbm.ndbm", "sqlite3"):
+        with contextlib.suppress(ImportError):
+            importlib.import_module(name)
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -58,6 +58,7 @@ _MASKS: list[tuple[re.Pattern[str], str | Callable[[re.Match[str]], str]]] = [
     (re.compile(r"free: store/.*"), "free: SIZES"),
     (re.compile(r"^(\S+ .*\b(?:up|lost|leaving|drained)) +[0-9.]+[KMGT]?i?B .*", re.MULTILINE), r"\1  SIZES"),
     (re.compile(r"\blease \d{13,15}\b"), "lease LEASE"),
+    (re.compile(r"^.*which had PYTHONHASHSEED=.*\n", re.MULTILINE), ""),  # a forked command cannot take that seed
     (re.compile(r"\bpid \d+"), "pid PID"),
     (re.compile(r"\S*python -m pytest"), "python -m pytest"),
     (re.compile(r"(seed \d+ +\w+) +[0-9a-f]{8} +\d+ events +\d+ operations"), r"\1  TRACE  N events  N operations"),

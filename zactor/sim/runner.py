@@ -390,7 +390,8 @@ class TrialRun:
         self._subjects = SubjectWatch(self._file_of)
         self._ready = self._subjects.new_actors()
         self._variables: VariableWatch | None = None
-        self._variables_due_ns = sim.now_ns + SECOND_NS
+        # In this time, the variables that have changed by then are watched after each pass.
+        self._looks_ns = [sim.now_ns + plan.for_ns // 2, sim.now_ns + plan.for_ns]
         if not plan.short_run:
             sim.after = self._after_pass
         elif self._invariants:
@@ -613,9 +614,12 @@ class TrialRun:
             if self._limit_ns is not None and sim.now_ns >= self._limit_ns:
                 raise TrialEnd("unknown", "the run was stopped at its time limit")
             self._step(min(end_ns, sim.now_ns + STEP_NS))
-            if self._variables is not None and sim.now_ns >= self._variables_due_ns:
-                self._variables_due_ns = sim.now_ns + SECOND_NS
-                self._variables.look()
+            if self._variables is not None and self._looks_ns and sim.now_ns >= self._looks_ns[0]:
+                del self._looks_ns[0]
+                if self._looks_ns:
+                    self._variables.look()
+                else:
+                    self._variables.suspects.clear()
 
     def _step(self, end_ns: int) -> None:
         """Let the time pass up to `end_ns`, unless the actors have had too many inputs."""

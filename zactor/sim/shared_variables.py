@@ -51,8 +51,8 @@ class VariableWatch:
     """Takes a snapshot of all variables in the user's files, and finds those that have changed since.
 
     Clients and checks may share a variable, since no fault ends them. But a snapshot after each pass would be too slow.
-    So a variable is watched closely from the `look` that finds it changed up to the next one. Unless its next change
-    in that time is one of a client or a check, it counts as the nodes' variable.
+    So only the `suspects` of a `look` are watched closely, until the caller clears them. Unless a variable's next
+    change in that time is one of a client or a check, it counts as the nodes' variable.
     """
 
     def __init__(self, allow: Collection[str] = ()) -> None:
