@@ -111,7 +111,8 @@ class FaultlessCourse:
         """Let the clients work for two equal spans of time. `has_ended` says whether all of them have returned."""
         sim = self._sim
         began_ns = sim.now_ns
-        events_max = sim.inputs() + (load.events >> load.halvings + 1)
+        began_events = sim.inputs()
+        events_max = began_events + (load.events >> load.halvings + 1)
         self._go_on(for_ns >> load.halvings + 1, lambda: sim.inputs() >= events_max or has_ended())
         last = self._inventory()
         for _ in range(load.halvings + 1):
@@ -122,10 +123,13 @@ class FaultlessCourse:
             late = self._witness.message_counts()
             self._go_on(quarter_ns, has_ended)
             last = self._inventory()
-            self._quickening = quickening(self._first, self._half, late, last)
-            is_unsure = self._quickening or self._witness.awaits_more_attempts()
+            is_unsure = self._witness.awaits_more_attempts()
             if not is_unsure and all(each.sort == "remark" for each in self._findings(last)):
                 break
+            if 2 * (sim.inputs() - began_events) > load.events:
+                break
+        if not load.halvings:  # the traffic of many protocols rises in their first seconds
+            self._quickening = quickening(self._first, self._half, late, last)
         self._ended_s = self._now_s()
         self._is_whole = not load.halvings
 

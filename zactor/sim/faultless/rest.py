@@ -83,7 +83,8 @@ def holdings_of(kernels: Iterable[Kernel]) -> Counter[Holding]:
             found.update(Holding(node, "handlers", message_name(each)) for each in handled)
             for each in open_laters(cell, kernel.now_ns):
                 found[Holding(node, "unanswered asks", each.message)] += each.count
-            found.update(Holding(node, "waiting messages", message_name(each.message)) for each in cell.waiting_mail())
+            waiting = cell.waiting_mail() if cell.tasks else ()  # else the actor's next turn takes them
+            found.update(Holding(node, "waiting messages", message_name(each.message)) for each in waiting)
             for name, value in () if is_own_module(cell.kind.__module__) else attributes_of(cell.actor).items():
                 if isinstance(value, _CONTAINERS):
                     found[Holding(node, "items", name)] += _size_of(value)
