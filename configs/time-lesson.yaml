@@ -19,6 +19,6 @@ sim:
   judges: [ntp.truth_inside]
 nemesis:
   - {at: 1s, do: drift, node: pupil, ppm: 20}
+  - {at: 5800ms, do: slow, between: [stamper, "*"], by: 250ms, for: 200ms}
   - {at: 6s, do: partition, between: [honest/0, pupil], for: 12s}
-  - {at: 19s, do: slow, between: [stamper, "*"], by: 5ms, for: 1s}
 try: ["zactor time status", "zactor logs", "zactor stop honest/0", "zactor start honest/0"]

@@ -308,6 +308,13 @@ def test_a_bug_fails_and_its_report_names_the_entry_that_allows_it(folder, each,
     assert {trouble.allow[0] for trouble in result.unexplained} == {name}
 
 
+def test_a_system_may_need_seconds_and_many_events_until_it_serves(folder):
+    topology = load(written(folder, plain("self.ask(back, Back.work(span_s=int(n < 100)), timeout_s=0.1)")))
+    plan = replace(runner.plan_of(topology, 2), faults=(), load=ClientLoad(200, 3))
+
+    assert runner.run(topology, plan).unexplained == ()
+
+
 def test_a_client_counts_as_a_subscriber_although_it_is_stopped(folder):
     file = written(folder, plain("self.publish(self.sales, Sale(key='other'))"), workload="Reader")
 

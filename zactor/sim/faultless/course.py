@@ -12,6 +12,7 @@ it finds only then is a remark.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterator
 
 import msgspec
@@ -64,7 +65,8 @@ GoOn = Callable[[int, Callable[[], bool] | None], None]
 class ClientLoad(msgspec.Struct, frozen=True):
     """How long the clients work without faults: for so many events, or for the plan's `for_ns` if that ends earlier.
 
-    If nothing looks wrong, they stop after a part of that, which is halved `halvings` times.
+    If nothing looks wrong, they stop after a part of that, which is halved `halvings` times. While some work has only
+    failed, they go on beyond these events.
     """
 
     events: int
@@ -115,7 +117,7 @@ class FaultlessCourse:
         events_max = began_events + (load.events >> load.halvings + 1)
         self._go_on(for_ns >> load.halvings + 1, lambda: sim.inputs() >= events_max or has_ended())
         last = self._inventory()
-        for _ in range(load.halvings + 1):
+        for doubling in itertools.count():
             self._half = last
             self._half_s = self._now_s()
             quarter_ns = (sim.now_ns - began_ns) // 2
@@ -124,9 +126,12 @@ class FaultlessCourse:
             self._go_on(quarter_ns, has_ended)
             last = self._inventory()
             is_unsure = self._witness.awaits_more_attempts()
-            if not is_unsure and all(each.sort == "remark" for each in self._findings(last)):
-                break
-            if 2 * (sim.inputs() - began_events) > load.events:
+            sorts = {each.sort for each in self._findings(last)} - {"remark"}
+            events = sim.inputs() - began_events
+            has_time = 0 < sim.now_ns - began_ns < for_ns * 3 // 4 and events < REST_EVENTS_MAX and not has_ended()
+            if has_time and (is_unsure or "failing_work" in sorts):
+                continue  # a system may need seconds until it serves, whatever the number of its events
+            if not (is_unsure or sorts) or doubling >= load.halvings or 2 * events > load.events:
                 break
         if not load.halvings:  # the traffic of many protocols rises in their first seconds
             self._quickening = quickening(self._first, self._half, late, last)
