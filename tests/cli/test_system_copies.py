@@ -114,7 +114,12 @@ def test_a_copy_runs_beside_the_original_and_is_saved_held_and_traced(place, sys
     assert "Put(key=b'colour'" in said(place, "zactor mine log")
     said(place, "zactor down")
     inner = "AppendEntries" if system == "raft" else "AcceptSlots"
-    assert f"{inner}(commands=[Put(key=b'colour'" in said(place, "COLUMNS=300 zactor trace Submit -t both.yaml")
+    trace = said(place, "COLUMNS=300 zactor trace Submit -t both.yaml")
+    assert "Submit(commands=[Put(key=b'colour'" in trace
+    # The leader may take the request in one batch with a late answer. What it then sends is not in the request's trace.
+    sent_at = trace.partition("TOOK")[2].split()[0]
+    diagram = said(place, f"zactor diagram -n own --since {sent_at} --all -t both.yaml")
+    assert f"{inner}(commands=[Put(key=b'colour'" in diagram
 
     said(place, "zactor restore saved -t both.yaml --yes && zactor up -d --hold both.yaml")
     assert said(place, "zactor kv get -n own colour") == "blue\n"
