@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 
 from zactor.account.expectations import Expectations
@@ -77,14 +78,19 @@ def _tells_of(trouble: Trouble, text: str, is_error: bool) -> bool:
     A trouble is also known by a long detail alone, since an actor may pass on its text without its name. The error
     of an ask also stands for a trouble of its target that is no exception, such as a dead letter.
     """
-    has_name = trouble.allow[0].rpartition(".")[2] in text
+    has_name = _has_word(text, trouble.allow[0].rpartition(".")[2])
     has_detail = bool(trouble.detail) and trouble.detail.removesuffix("...") in text
-    has_source = node_of(trouble.actor) in text or has_detail
+    has_source = _has_word(text, node_of(trouble.actor)) or has_detail
     if trouble.has_happened and has_detail and len(trouble.detail) >= DISTINCT_LENGTH_MIN:
         return True
     if trouble.sort == "exception":
         return has_name and has_source
     return trouble.has_happened and has_source and (has_name or is_error)
+
+
+def _has_word(text: str, word: str) -> bool:
+    """Return whether a text has a whole name. An error of `store2` says nothing about `store`."""
+    return re.search(rf"(?<![\w-]){re.escape(word)}(?![\w-])", text) is not None
 
 
 def _fits(trouble: Trouble, kind: FailureKind) -> bool:
