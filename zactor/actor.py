@@ -383,7 +383,7 @@ class Actor:
         if later is not None:
             return cell.kernel.ask_for(cell, later, target, message, to_ns(timeout_s))
         # The usual case of `to_ns`, written out to save a call.
-        timeout_ns = int(timeout_s * 1e9) if timeout_s.__class__ is float and timeout_s <= LONG_S else to_ns(timeout_s)
+        timeout_ns = int(timeout_s * 1e9) if type(timeout_s) is float and timeout_s <= LONG_S else to_ns(timeout_s)
         return cell.kernel.ask(cell, target, message, timeout_ns)
 
     if typing.TYPE_CHECKING:

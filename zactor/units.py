@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import ipaddress
 import re
-import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
 from fractions import Fraction
 from typing import Annotated, Any, NamedTuple, TypeAlias
 
-from zactor.errors import UserError, place_of_caller, warn_user
+from zactor.errors import UserError, is_from_caller, place_of_caller
 
 SIZE_BYTES = {
     "TiB": 1 << 40,
@@ -68,24 +67,89 @@ class Nanoseconds(int):
     """The value of a `Duration` setting: a subclass of `int` that timers and timeouts interpret as nanoseconds.
 
     Adding or subtracting two `Nanoseconds`, or multiplying one by an integer, gives `Nanoseconds` again. All other
-    arithmetic gives plain numbers.
+    arithmetic gives plain numbers. A timer raises TypeError for such a number if it is still in nanoseconds, as
+    `self.expiry / 2` is: write `self.expiry / 1e9 / 2`.
     """
 
     __slots__ = ()
 
-    def __add__(self, other: int) -> int:
-        total = int.__add__(self, other)
-        return Nanoseconds(total) if other.__class__ is Nanoseconds else total
 
-    def __sub__(self, other: int) -> int:
-        rest = int.__sub__(self, other)
-        return Nanoseconds(rest) if other.__class__ is Nanoseconds else rest
+class _PlainNanoseconds:
+    """A number that was computed from `Nanoseconds`, and still has that unit. Only `to_ns` sees the difference.
 
-    def __mul__(self, other: int) -> int:
-        product = int.__mul__(self, other)
-        return Nanoseconds(product) if other.__class__ is int else product
+    `__class__` gives `int` or `float`, so that the number is sent, stored, copied and fingerprinted as a plain one.
+    """
 
-    __rmul__ = __mul__
+    __slots__ = ()
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        return type(self).__bases__[-1]
+
+    def __reduce_ex__(self, _protocol: object) -> tuple[Any, ...]:
+        return self.__class__, self.__getnewargs__()  # type: ignore[attr-defined]
+
+
+class _IntNanoseconds(_PlainNanoseconds, int):
+    __slots__ = ()
+
+
+class _FloatNanoseconds(_PlainNanoseconds, float):
+    __slots__ = ()
+
+    def __radd__(self, other: float) -> float:  # as in `random.uniform`
+        return self + other if isinstance(other, int | float) else NotImplemented
+
+
+_IN_NANOSECONDS = (Nanoseconds, _IntNanoseconds, _FloatNanoseconds)
+
+
+def _keeping_unit(name: str, keeps_unit: Callable[[Any, Any], bool]) -> Callable[[Any, Any], Any]:
+    """Return a method for an arithmetic operator. `keeps_unit` gets the operands, of which the second is plain."""
+
+    def operate(self: Any, other: Any) -> Any:
+        if not isinstance(other, int | float):
+            return NotImplemented
+        base = float if isinstance(self, float) or isinstance(other, float) else int
+        result = getattr(base, name)(base(self), other)
+        is_sum = keeps_unit is _is_offset
+        if type(other) in _IN_NANOSECONDS:
+            if not is_sum:  # a ratio
+                return result
+            is_exact = type(other) is Nanoseconds
+        else:
+            if not keeps_unit(self, other):
+                return result
+            is_exact = keeps_unit is _is_factor and type(other) is int
+        if is_exact and type(self) is Nanoseconds:
+            return Nanoseconds(result)
+        return _FloatNanoseconds(result) if isinstance(result, float) else _IntNanoseconds(result)
+
+    return operate
+
+
+def _is_offset(span: float, other: float) -> bool:
+    return abs(other) <= abs(span)  # a larger number is a point in time
+
+
+def _is_factor(_span: float, other: float) -> bool:
+    return other == 0 or abs(other) > 1e-3  # a thousandth or less converts to another unit
+
+
+def _is_divisor(_span: float, other: float) -> bool:
+    return abs(other) < 1000
+
+
+for _name, _keeps_unit in {
+    "__add__": _is_offset,
+    "__sub__": _is_offset,
+    "__mul__": _is_factor,
+    "__rmul__": _is_factor,
+    "__truediv__": _is_divisor,
+    "__floordiv__": _is_divisor,
+}.items():
+    for _kind in _IN_NANOSECONDS:
+        setattr(_kind, _name, _keeping_unit(_name, _keeps_unit))
 
 
 TimeSpan: TypeAlias = int | float | timedelta
@@ -96,75 +160,51 @@ NEVER_NS = 1 << 61
 """The time that stands for infinity: 73 years. The present time plus this value still fits into 63 bits."""
 
 
-YEAR_S = 31_557_600
-LONG_S = 10 * YEAR_S
-LONG_NS = LONG_S * 10**9
-"""A finite wait of over ten years gets a warning. Most likely it is a number of nanoseconds that counts as seconds."""
+DAY_S = 86_400
+LONG_S = 3 * 366 * DAY_S
+"""A larger plain number is refused as a time, unless it is a whole number of days. Python gives `Nanoseconds` no say
+in `0.5 * expiry` and `int(expiry)`, so only its size shows that such a result is in nanoseconds: from 95 ms on."""
 
 WAIT_NS_MAX = 1 << 62
 """The longest finite wait: 146 years. A longer one would not fit into a frame or a recording."""
-
-_NEVER_LEFT_NS = range(NEVER_NS - 30 * DURATION_NS["d"], NEVER_NS + 10**9)
-"""The time that is left of an infinite wait. A retry, for example, passes that on as its own timeout."""
-
-_places_of_long_waits: set[str] = set()
 
 
 def to_ns(span: TimeSpan) -> int:
     """Convert the time of a timer or a timeout to nanoseconds. Raises TypeError and ValueError.
 
-    The type of `span` decides its unit, and never its size. A finite time of over ten years gets a warning.
+    The type of `span` decides its unit, and never its size. A plain number that seems to be nanoseconds is refused.
     """
     if span.__class__ is Nanoseconds:
-        span_ns = int(span)
-    elif isinstance(span, timedelta):
-        span_ns = timedelta_ns(span)
-    else:
-        try:
-            span_ns = int(span * 1e9)
-        except OverflowError:
-            return NEVER_NS if span > 0 else 0
-        except TypeError:
-            expected = "seconds as a number, a timedelta or a Duration setting"
-            raise TypeError(f"expected {expected}, found {span!r}") from None
-    if span_ns > LONG_NS:
-        _warn_of_long_wait(span_ns)
-        return min(span_ns, WAIT_NS_MAX)
-    return span_ns
+        return min(int(span), WAIT_NS_MAX)
+    if isinstance(span, timedelta):
+        return min(timedelta_ns(span), WAIT_NS_MAX)
+    try:
+        span_ns = int(span * 1e9)
+    except OverflowError:
+        return NEVER_NS if span > 0 else 0
+    except TypeError:
+        raise TypeError(f"expected seconds as a number, a timedelta or a Duration setting, found {span!r}") from None
+    is_long = span > LONG_S and span % DAY_S and is_from_caller(span)
+    if is_long or (type(span) in _IN_NANOSECONDS and span):
+        raise TypeError(
+            f"{place_of_caller()}the time {span:,} seems to be in nanoseconds, but a plain number counts as seconds. "
+            "Divide a Duration by 1e9, as in `self.expiry / 1e9 / 2`. To wait for years, give a timedelta or math.inf"
+        )
+    return span_ns if span_ns < WAIT_NS_MAX else WAIT_NS_MAX
 
 
 def to_seconds(span: TimeSpan) -> float:
-    """Convert seconds, a `timedelta` or `Nanoseconds` to seconds. Warns as `to_ns` does."""
+    """Convert seconds, a `timedelta` or `Nanoseconds` to seconds. Refuses the numbers that `to_ns` refuses."""
     if isinstance(span, Nanoseconds | timedelta):
         return to_ns(span) / 1e9
-    if isinstance(span, int | float) and span > LONG_S:
-        to_ns(span)  # for its warning
+    if isinstance(span, int | float) and (span > LONG_S or type(span) in _IN_NANOSECONDS):
+        to_ns(span)  # for its error
     return span
 
 
 def timedelta_ns(span: timedelta) -> int:
     """Convert a `timedelta` to nanoseconds, exactly."""
     return ((span.days * 86_400 + span.seconds) * 10**6 + span.microseconds) * 1000
-
-
-def _warn_of_long_wait(span_ns: int) -> None:
-    """Warn once for each line of a user's code. Never raises, since the kernel may be in the middle of its work."""
-    if span_ns in _NEVER_LEFT_NS:
-        return
-    place = place_of_caller()
-    # Without a place, a task of zactor most likely passes on a time that has had its warning.
-    if place in _places_of_long_waits or (_places_of_long_waits and not place):
-        return
-    _places_of_long_waits.add(place)
-    text = (
-        f"{place}a timer, timeout or sleep waits {span_ns / (YEAR_S * 10**9):,.0f} years. A plain number counts as "
-        "seconds, but dividing a Duration setting gives a plain number of nanoseconds. For half of the setting "
-        "`expiry`, write `self.expiry / 2e9`. To wait for ever, write math.inf"
-    )
-    try:
-        warn_user(text)
-    except UserWarning:  # a filter has made errors of warnings
-        warnings.showwarning(text, UserWarning, "zactor", 0)
 
 
 def _parse(text: str, units: dict[str, int], forms: str) -> int:

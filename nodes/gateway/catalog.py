@@ -228,8 +228,13 @@ class Catalog:
         """Return why no gateway can serve a message of a node, or "" if no such reason is known."""
         if message == FEED and not self.has_feed(actor):
             return "only durable actors, entities and workflows have feeds"
-        contracts = (self._contracts.get(node) for node in self._reached(node_name(actor)))
-        return next((each.left_out[message] for each in contracts if each and message in each.left_out), "")
+        own = node_name(actor)
+        contracts = {node: self._contracts[node] for node in self._reached(own) if node in self._contracts}
+        workers = (each for each in contracts.values() if not each.passes_on and message in each.handled)
+        wires = sorted({each.handled[message].wire for each in workers})
+        if len(wires) > 1:
+            return f"it may mean {wires[0]} or {wires[1]}; rename one of these classes"
+        return next((each.left_out[message] for each in contracts.values() if message in each.left_out), "")
 
     def starts_run(self, route: MessageRoute) -> bool:
         """Return whether a message begins the run of a workflow, and has its result as the answer."""
@@ -323,7 +328,7 @@ class Catalog:
                 if contract is None:
                     continue
                 for name, message in contract.handled.items():
-                    if self._serves(actor, contract, message):
+                    if self._serves(actor, contract, message) and (node == own or not self.left_out(actor, name)):
                         mirror = self._mirror(message, known)
                         self.routes[actor, name] = MessageRoute(actor, node, message, mirror, is_published=False)
                 self._add_former_names(actor, node, contract, known)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import re
 import traceback
 from collections.abc import Awaitable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Literal
@@ -26,6 +27,7 @@ from zactor.servers.sidecar import GatewayClient, Layout, Right, Rights
 from zactor.servers.stateful_routes import DURABLE_REQUESTS, OWN_PREFIX
 from zactor.values.codec import SCALARS, decode_any, encoded
 from zactor.values.converting import lacks_whole_number
+from zactor.values.notes import without_notes
 from zactor.values.secret import Secret
 from zactor.values.text import did_you_mean
 
@@ -38,6 +40,9 @@ EXACT_BYTES = 64 << 10
 """Up to this size a wrong body is read a second time, in Python, which gives a more helpful error."""
 
 RESTART_PAUSE_S = 0.1
+
+_NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+"""The beginning of NaN and of the infinities in msgpack."""
 
 
 class GatewayService:
@@ -174,8 +179,6 @@ class GatewayService:
             return self.message_here(route, body, form)
         if form == "json":
             check_json(body)
-        elif route.declared.takes_bytes:
-            route.declared.warn_of_base64(body)
         made = await self._accepted_by_node(route, body if form == "json" else encoded(body), form)
         return _message_of(route, made.body, made.blobs, made.layout and Layout(*made.layout))
 
@@ -185,13 +188,17 @@ class GatewayService:
         The route must have a `mirror`, and the body's limits were checked.
         """
         assert route.decode_json is not None
-        if form != "json" and route.declared.takes_bytes:
-            route.declared.warn_of_base64(body)
         try:
-            fields = route.decode_json(body) if form == "json" else msgspec.convert(body, route.mirror)
+            if form == "json":
+                fields = route.decode_json(body)
+            else:
+                fields = msgspec.convert(body, route.mirror, builtin_types=(bytes,))
         except (msgspec.DecodeError, UnicodeError, RecursionError) as problem:
             fields = _read_again(route, body, form, problem)  # raises, unless the slower decoder accepts the body
-        return _message_of(route, encoded(msgspec.structs.astuple(fields)), (), route.layout)
+        content = encoded(msgspec.structs.astuple(fields))
+        if form != "json" and _NOT_FINITE.search(content):  # JSON has no such numbers
+            _accepted_here(route, encoded(body), form)  # raises, unless the number is a default or only looks like one
+        return _message_of(route, content, (), route.layout)
 
     async def _accepted_by_node(self, route: MessageRoute, content: bytes, form: str) -> WireValue:
         query = AcceptFields(node="", message=route.name, format="json" if form == "json" else "msgpack")
@@ -389,7 +396,7 @@ def plain_here(route: MessageRoute, output: Opaque) -> Any:
     if form == "other":
         return NEEDS_NODE
     try:
-        value = _decode(output.body)
+        value = _decode(without_notes(bytes(output.body)))
         if value.__class__ in SCALARS:
             return value
         if value.__class__ is bytes:
@@ -424,9 +431,14 @@ def _read_again(route: MessageRoute, body: Any, form: str, problem: Exception) -
         check_json(body)
     assert isinstance(problem, msgspec.ValidationError), "the body is well-formed"
     content = body if form == "json" else encoded(body)
+    if len(content) > EXACT_BYTES and not lacks_whole_number(problem):
+        wrong = WrongField.of(problem)
+        raise invalid(route.name, wrong.path, str(wrong))
+    return _accepted_here(route, content, form)
+
+
+def _accepted_here(route: MessageRoute, content: bytes, form: str) -> Any:
     try:
-        if len(content) > EXACT_BYTES and not lacks_whole_number(problem):
-            raise WrongField.of(problem)
         return accepted(route.mirror, content, "json" if form == "json" else "msgpack")
     except WrongField as wrong:
         raise invalid(route.name, wrong.path, str(wrong)) from None

@@ -11,7 +11,6 @@ from zactor.message import Message, Opaque, bulk_fields
 from zactor.plugins import registry
 from zactor.topics import Topic
 from zactor.units import LocalAddress, Unit
-from zactor.values.converting import WrongValueError
 
 from .frames import frames_of, message_of
 
@@ -93,7 +92,6 @@ class PubSubGateway(Actor):
         self._kind = _class_of(self.message)
         self._leaving: list[tuple[bytes, ...]] = []
         self._refused = 0
-        self._tolerated = 0
         if self.pub:
             self._speaker = self.spawn(PubSocket, "pub")
             await self.ask(self._speaker, Open(address=self.pub))
@@ -124,22 +122,12 @@ class PubSubGateway(Actor):
         if error is not None:
             raise error
         for frames in received or ():
-            tolerated: list[WrongValueError] = []
             try:
-                self.publish(self.heard, message_of(frames, self._kind, tolerated))
+                self.publish(self.heard, message_of(frames, self._kind))
                 self.count("heard")
             except Exception as problem:  # a client may send anything
                 self._refuse(problem)
-                continue
-            if tolerated:
-                self._tolerate(tolerated[0])
         self.then(self.zeromq.recv(), self._on_received)
-
-    def _tolerate(self, problem: WrongValueError) -> None:
-        """Warn of a message that was published although a part does not fit, at each power of two."""
-        self._tolerated += 1
-        if self._tolerated.bit_count() == 1:
-            self.log.warning("message_tolerated", because=str(problem)[:200], count=self._tolerated)
 
     def _refuse(self, problem: Exception) -> None:
         """Count a message that does not fit the class. Warn at each power of two, so a flood cannot fill the log."""

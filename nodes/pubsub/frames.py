@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET
 
+from zactor.contracts.inputs import check_finite
 from zactor.contracts.outputs import rendered
 from zactor.kernel.formats.layouts import layout_of, reading
 from zactor.message import Message, Opaque, decoder
@@ -38,11 +39,8 @@ def frames_of(message: Opaque, kind: type[Message[Any]]) -> list[bytes]:
     return [key_of(value).encode(), fields]
 
 
-def message_of(frames: Sequence[bytes], kind: Any, tolerated: list[words.WrongValueError] | None = None) -> Any:
-    """Return the message of the class `kind` in a client's two frames. Raises if the frames do not fit the class.
-
-    `tolerated` gets the errors in spite of which the message is taken: see `zactor.values.converting`.
-    """
+def message_of(frames: Sequence[bytes], kind: Any) -> Any:
+    """Return the message of the class `kind` in a client's two frames. Raises if the frames do not fit the class."""
     if len(frames) != 2:
         raise ValueError(f"expected 2 frames (a key and a JSON object), found {len(frames)}")
     fields = _decode_fields(frames[1])
@@ -55,8 +53,10 @@ def message_of(frames: Sequence[bytes], kind: Any, tolerated: list[words.WrongVa
         raise ValueError(
             "a field must be plain JSON; the key `zactor.value` is not allowed"
         )  # that would import classes and skip validators
-    values = {name: words.typed(each, types[name], is_code=True, tolerated=tolerated) for name, each in fields.items()}
-    return kind(**values)
+    values = {name: words.typed(each, types[name], is_code=True) for name, each in fields.items()}
+    message = kind(**values)
+    check_finite(message)
+    return message
 
 
 @functools.cache

@@ -107,11 +107,10 @@ def test_a_time_counts_by_its_type(time):
     assert round((virtual.now_ns - began_ns) / SECOND) == 3
 
 
-@pytest.mark.filterwarnings("ignore:.*a timer, timeout or sleep waits")
-def test_the_size_of_a_time_does_not_matter():
-    assert [to_ns(Nanoseconds(5)), to_ns(4 * SECOND), to_ns(Nanoseconds(SECOND) // SECOND)] == [
+def test_the_size_of_a_time_does_not_choose_its_unit():
+    assert [to_ns(Nanoseconds(5)), to_ns(SECOND // 100), to_ns(Nanoseconds(SECOND) // SECOND)] == [
         5,
-        4 * SECOND**2,
+        SECOND**2 // 100,
         SECOND,
     ]
     assert to_ns(timedelta(days=40_000, microseconds=1)) == 40_000 * 86_400 * SECOND + 1000

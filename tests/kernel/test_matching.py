@@ -53,18 +53,18 @@ def foreseen(before: Any, after: Any) -> str:
     [
         ("X A B", "B"),
         ("B A", "B"),
-        ("A C", "C"),
-        ("A C D", "C"),
+        ("A C", None),
+        ("A C D", None),
         ({"X": 1, "A": 2, "C": 3, "B": 3}, "C"),
         ("X A", None),
     ],
 )
-def test_a_member_goes_by_its_name_or_else_by_its_value_if_none_has_moved(holder, after, expected) -> None:
+def test_a_member_goes_only_by_its_name(holder, after, expected) -> None:
     old, new = members("A B"), members(after)
     assert bool(foreseen(holder[old], holder[new])) == (expected is None)
     assert sent(holder([old.A]), holder[old], holder[new])[0] is new.A
     if expected is None:
-        with pytest.raises((LayoutMismatch, ValueError), match=r"Verdict\.B was sent.* for A; .* B = NEW_NAME"):
+        with pytest.raises((LayoutMismatch, ValueError), match=r"Verdict\.B was sent.* for [AC]; .* B = NEW_NAME"):
             sent(holder([old.B]), holder[old], holder[new])
     else:
         assert sent(holder([old.B]), holder[old], holder[new])[0] is new[expected]
@@ -157,8 +157,9 @@ def test_the_arms_of_a_union_are_told_apart_by_their_tags_and_literals() -> None
         structs = [msgspec.defstruct(name, [("it", kind)], tag=True) for name, kind in kinds.items()]
         models = [model(name, it=(kind, ...), sort=(Literal[name], name)) for name, kind in kinds.items()]
         outer = model(pets=(list[models[0] | models[1]], ...))
-        values = ([cat(it=verdict.B), dog(it=2)] for cat, dog in (structs, models))
-        return tuple[list[structs[0] | structs[1]], outer], (next(values), outer(pets=next(values)))
+        pets = [models[0](it=verdict.B, sort="Cat"), models[1](it=2, sort="Dog")]  # all set, so they travel as dumps
+        value = [structs[0](it=verdict.B), structs[1](it=2)], outer(pets=pets)
+        return tuple[list[structs[0] | structs[1]], outer], value
 
     (before, value), (after, expected) = classes(members("A B")), classes(members("B A"))
     assert sent(value, before, after) == expected
@@ -251,7 +252,7 @@ def test_a_damaged_type_table_is_refused_or_planned(seed: int) -> None:
 @pytest.mark.parametrize("holder", [list, deque])
 def test_a_flag_may_be_renamed_while_a_combination_grows(holder):
     before = members({"R": 1, "W": 2, "ALL": 3}, enum.Flag)
-    after = members({"READ": 1, "W": 2, "X": 4, "ALL": 7}, enum.Flag)
+    after = members({"READ": 1, "R": 1, "W": 2, "X": 4, "ALL": 7}, enum.Flag)
     assert sent(holder([before.R]), holder[before], holder[after]) == holder([after.READ])
 
 

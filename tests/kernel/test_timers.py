@@ -190,7 +190,7 @@ def test_asks_that_are_answered_leave_no_timer_each() -> None:
 
 def test_one_long_ask_and_many_short_ones_leave_few_looks_at_deadlines() -> None:
     virtual, kernel, _, outside = one()
-    outside.ask(outside.to("clock"), Sleep(seconds=1e9), timeout_s=3600.0)
+    outside.ask(outside.to("clock"), Sleep(seconds=1e7), timeout_s=3600.0)
 
     for _ in range(2000):
         outside.ask(outside.to("clock"), Begin(), timeout_s=0.01)

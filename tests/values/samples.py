@@ -121,12 +121,14 @@ def parts_of(value: Any) -> list[tuple[Any, Any]]:
     found: list[tuple[Any, Any]] = []
     if isinstance(value, enum.Enum | Ref | Secret) or type(value).__module__.startswith(("pathlib", "uuid")):
         return found
+    bases = (collections.OrderedDict, dict, collections.deque, list, tuple, set, frozenset)
+    base: Any = next((each for each in bases if isinstance(value, each)), Table)  # a subclass may show other items
     if isinstance(value, dict | Table):
-        found += enumerate(part for pair in value.items() for part in pair)
+        found += enumerate(part for pair in base.items(value) for part in pair)
     elif isinstance(value, set | frozenset):
-        found += enumerate(sorted(value, key=lambda each: repr(picture(each))))
+        found += enumerate(sorted(base.__iter__(value), key=lambda each: repr(picture(each))))
     elif isinstance(value, list | tuple | collections.deque):
-        found += enumerate(value)
+        found += enumerate(base.__iter__(value))
     elif isinstance(value, pydantic.BaseModel):
         found += sorted({**(value.__pydantic_private__ or {}), **(value.__pydantic_extra__ or {})}.items())
     slots = [each.name for each in dataclasses.fields(value)] if dataclasses.is_dataclass(value) else ()
@@ -143,6 +145,7 @@ def picture(value: Any, *, has_secrets: bool = True) -> Any:
         return type(value), value.isoformat(), value.fold, getattr(value.tzinfo, "key", None)
     parts = [(name, picture(part, has_secrets=has_secrets)) for name, part in parts_of(value)]
     more = getattr(value, "maxlen", None), getattr(value, "default_factory", None)
+    more += (sorted(value.model_fields_set),) if isinstance(value, pydantic.BaseModel) else ()
     return type(value), more, parts or repr(value), str(value) if isinstance(value, str) else None
 
 

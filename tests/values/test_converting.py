@@ -107,58 +107,54 @@ WRONG: list[tuple[Any, str, str]] = [
     (Sequence[Duration], '["soon"]', "value[0]"),
     (Allow | Deny, '{"limit": 5}', "value.type"),
     (Page[Rule], "{}", "value.item"),
+    (Sequence[Rule], '[{"limt": 5}]', "value[0].limt"),
+    (Mapping[str, Rule], '{"a": {"limt": 5}}', "value.a.limt"),
+    (OrderedDict[str, Rule], '{"a": {"limt": 5}}', "value.a.limt"),
+    (list[Options], '[{"limt": 5}]', "value[0].limt"),
+    (Pair, '[{"limt": 5}]', "value[0].limt"),
+    (NamedRule, '{"limt": 5}', "value.limt"),
+    (Page[Rule], '{"item": {"limt": 5}}', "value.item.limt"),
+    (Allow | Deny, '{"type": "Deny", "limt": 5}', "value.limt"),
+    (Rule | int, '{"limt": 5}', "value.limt"),
+    (Exact, '{"limit": "5"}', "value.limit"),
+    (pydantic.PositiveInt, "-1", "value"),
+    (NewType("Count", pydantic.PositiveInt), "-1", "value"),
+    (list[pydantic.PositiveInt], "[-1]", "value[0]"),
+    (dict[pydantic.PositiveInt, str], '{"-1": "a"}', "value.-1"),
+    (Checked, '{"limit": -1}', "value.limit"),
 ]
 
-OVERLOOKED: list[tuple[Any, str, str, Any]] = [
-    (Sequence[Rule], '[{"limt": 5}]', "value[0].limt", [Rule()]),
-    (Mapping[str, Rule], '{"a": {"limt": 5}}', "value.a.limt", {"a": Rule()}),
-    (OrderedDict[str, Rule], '{"a": {"limt": 5}}', "value.a.limt", OrderedDict(a=Rule())),
-    (list[Options], '[{"limt": 5}]', "value[0].limt", [{}]),
-    (Pair, '[{"limt": 5}]', "value[0].limt", Pair(Rule())),
-    (NamedRule, '{"limt": 5}', "value.limt", Rule()),
-    (Page[Rule], '{"item": {"limt": 5}}', "value.item.limt", Page(Rule())),
-    (Allow | Deny, '{"type": "Deny", "limt": 5}', "value.limt", Deny()),
-    (Rule | int, '{"limt": 5}', "value.limt", Rule()),
-    (Exact, '{"limit": "5"}', "value.limit", Exact(limit=5)),
-]
-"""Errors that zactor 0.4.0 has found only in a request."""
 
-
-class Taken(NamedTuple):
-    value: Any
-    warnings: Sequence[str] = ()
-
-
-def _setting(annotation: Any, written: str, *overrides: str) -> Taken:
+def _setting(annotation: Any, written: str, *overrides: str) -> Any:
     kind = actor_of(annotation, has_field=False)[0]
     text = f"name: t\nnodes:\n  a: {{kind: '{registry.lend(kind)}'{written}}}\n"
     topology = read(text, Path("t.yaml"), inline=True, overrides={"--set": overrides})
     sent = msgspec.json.decode(words.encode(topology.processes[0].instances[0]), type=model.Instance)
-    return Taken(typed_settings(kind, sent.settings)["value"], topology.notices)
+    return typed_settings(kind, sent.settings)["value"]
 
 
-def by_topology(annotation: Any, text: str) -> Taken:
+def by_topology(annotation: Any, text: str) -> Any:
     return _setting(annotation, f", settings: {{value: {text}}}")
 
 
-def by_set(annotation: Any, text: str) -> Taken:
+def by_set(annotation: Any, text: str) -> Any:
     return _setting(annotation, "", f"a.value={text}")
 
 
-def by_ask(annotation: Any, text: str) -> Taken:
+def by_ask(annotation: Any, text: str) -> Any:
     kind, told = actor_of(annotation)
     made = Write(node="a", message="Told", words=(FieldArgument("value", text.encode()),)).answered(kind)
-    return Taken(codec.read(decoder(told), told, made.body).value, made.warnings)
+    return codec.read(decoder(told), told, made.body).value
 
 
-def by_request(annotation: Any, text: str) -> Taken:
+def by_request(annotation: Any, text: str) -> Any:
     try:
-        return Taken(accepted(actor_of(annotation)[1], f'{{"value": {text}}}'.encode(), "json").value)
+        return accepted(actor_of(annotation)[1], f'{{"value": {text}}}'.encode(), "json").value
     except WrongField as wrong:
         raise UserError(f"{join(*wrong.path)}: {wrong}") from None
 
 
-Way = Callable[[Any, str], Taken]
+Way = Callable[[Any, str], Any]
 
 OF_PEOPLE = [by_topology, by_set, by_ask]
 
@@ -171,10 +167,7 @@ def shown(value: Any) -> str:
 @pytest.mark.parametrize("way", [*OF_PEOPLE, by_request])
 @pytest.mark.parametrize(("annotation", "text", "value"), RIGHT, ids=shown)
 def test_each_way_gives_the_same_value(way: Way, annotation: Any, text: str, value: Any) -> None:
-    taken = way(annotation, text)
-
-    assert repr(taken.value) == repr(value)
-    assert not taken.warnings
+    assert repr(way(annotation, text)) == repr(value)
 
 
 @pytest.mark.parametrize("way", [*OF_PEOPLE, by_request])
@@ -186,47 +179,23 @@ def test_each_way_refuses_the_same_part(way: Way, annotation: Any, text: str, pl
     assert f"{place}: " in str(raised.value)
 
 
-@pytest.mark.parametrize(("annotation", "text", "place", "value"), OVERLOOKED, ids=shown)
-def test_input_that_passed_before_passes_with_a_warning(annotation: Any, text: str, place: str, value: Any) -> None:
-    for way in OF_PEOPLE:
-        taken = way(annotation, text)
-        [warning] = taken.warnings
-        assert taken.value == value
-        assert f"{place}: " in warning
-    with pytest.warns(UserWarning, match="zactor still accepts the value"):
-        assert stage_settings(actor_of(annotation)[0], {"value": json.loads(text)}) == {"value": value}
-    with pytest.raises(UserError) as raised:
-        by_request(annotation, text)
-    assert f"{place}: " in str(raised.value)
+@pytest.mark.parametrize(("annotation", "text", "place"), WRONG, ids=shown)
+def test_a_stage_refuses_the_same_part_of_a_setting(annotation: Any, text: str, place: str) -> None:
+    with pytest.raises(TypeError, match=re.escape(f"{place}: ")):
+        stage_settings(actor_of(annotation)[0], {"value": json.loads(text)})
 
 
 @pytest.mark.parametrize(
-    ("annotation", "text"),
-    [(pydantic.PositiveInt, "-1"), (list[pydantic.PositiveInt], "[-1]"), (Checked, '{"limit": -1}')],
+    ("annotation", "text", "error"),
+    [
+        (Annotated[int, pydantic.AfterValidator(len)], "5", "value: a validator of this setting raised TypeError"),
+        (Sequence[Duration], "[5]", "expected a duration"),
+    ],
     ids=shown,
 )
-def test_a_broken_rule_is_a_warning_in_a_setting_and_an_error_in_a_message(annotation: Any, text: str) -> None:
-    taken = by_topology(annotation, text)
-
-    assert "-1" in repr(taken.value)
-    assert "greater than 0" in taken.warnings[0]
-    for way in (by_ask, by_request):
-        with pytest.raises(UserError, match="greater than 0"):
-            way(annotation, text)
-
-
-def test_a_validator_that_has_never_run_on_a_setting_does_not_stop_the_node() -> None:
-    taken = by_topology(Annotated[int, pydantic.AfterValidator(len)], "5")
-
-    assert taken.value == 5
-    assert "raised TypeError" in taken.warnings[0]
-
-
-def test_a_number_without_its_unit_keeps_its_meaning_where_it_passed() -> None:
-    taken = by_topology(Sequence[Duration], "[5]")
-
-    assert taken.value == [5]
-    assert "value[0]: " in taken.warnings[0]
+def test_a_setting_that_cannot_be_checked_is_refused(annotation: Any, text: str, error: str) -> None:
+    with pytest.raises(UserError, match=error):
+        by_topology(annotation, text)
 
 
 @pytest.mark.parametrize(
@@ -240,14 +209,14 @@ def test_a_number_without_its_unit_keeps_its_meaning_where_it_passed() -> None:
 )
 @pytest.mark.parametrize("way", OF_PEOPLE)
 def test_a_person_may_write_short_forms(way: Way, annotation: Any, text: str, value: Any) -> None:
-    assert way(annotation, text) == (value, ())
+    assert way(annotation, text) == value
 
 
-def test_no_error_and_no_warning_quotes_a_value_beside_a_secret() -> None:
-    tolerated: list[words.WrongValueError] = []
-    words.typed([{"password": "hush-hush", "tries": 0, "pasword": "hush-hush"}], Sequence[Login], tolerated=tolerated)
+@pytest.mark.parametrize(
+    "plain", ["hush-hush", {"password": "hush-hush", "tries": 0}, {"password": "hush-hush", "pasword": "hush-hush"}]
+)
+def test_no_error_quotes_a_value_beside_a_secret(plain: Any) -> None:
     with pytest.raises(words.WrongValueError) as raised:
-        words.typed(["hush-hush"], Sequence[Login])
+        words.typed([plain], Sequence[Login])
 
-    assert tolerated
-    assert "hush" not in f"{tolerated} {raised.value}"
+    assert "hush" not in str(raised.value)

@@ -154,6 +154,6 @@ def test_a_receiver_imports_a_class_unless_the_sender_is_not_trusted(
     body = codec.encoded(codec.packed(__import__("stranger").Thing(1), Any))
     del sys.modules["stranger"]
 
-    with without_imports():
-        assert codec.decoder(Any)(body) == {"size": 1}
+    with without_imports(), pytest.raises(ValueError, match="Thing of stranger, which the receiver cannot import"):
+        codec.decoder(Any)(body)
     assert codec.decoder(Any)(body) == sys.modules.pop("stranger").Thing(1)

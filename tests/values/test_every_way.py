@@ -89,6 +89,29 @@ class Keeper(Actor, durable=True):
 """
 
 
+FILLED = {
+    "dict": ("dict[str, {}]", "with_item({name}, dict, {value})"),
+    "OrderedDict": ("dict[str, {}]", "with_item({name}, OrderedDict, {value})"),
+    "defaultdict": ("dict[str, {}]", "with_item({name}, defaultdict, {value})"),
+    "Counter": ("dict[str, int]", "with_item({name}, dict, 3)"),
+    "list": ("list[{}]", "with_items({name}, list, [{value}])"),
+    "deque": ("Any", "with_items({name}, deque, [{value}], 5)"),
+    "set": ("set[int]", "with_items({name}, set, [1, 2])"),
+    "frozenset": ("frozenset[int]", "frozenset.__new__({name}, [1, 2])"),
+    "tuple": ("Any", "tuple.__new__({name}, [{value}])"),
+}
+"""For each container: a type that takes its subclasses, and how to fill a subclass without the subclass's methods."""
+
+CHANGING_METHODS = """
+    def __init__(self, *given): self.is_constructed = True
+    def __setitem__(self, key, item): super().__setitem__(key, [item])
+    def __getitem__(self, key): return [super().__getitem__(key)]
+    def __iter__(self): return iter(())
+    def update(self, *more): pass
+    extend = append = add = update
+"""
+
+
 class Classes:
     """Writes the source of random classes. Types and values are source, too."""
 
@@ -101,7 +124,7 @@ class Classes:
         if depth == 0 or rng.random() < 0.15:
             row = rng.choice(LEAVES)
             return row.type, rng.choice([row.example, *MORE.get(row.type, ())])
-        return rng.choice([self._container, self._enum, *[self._class] * 4])(depth - 1)
+        return rng.choice([self._container, self._subclass, self._enum, *[self._class] * 4])(depth - 1)
 
     def _container(self, depth: int) -> tuple[str, str]:
         kind, value = self.any(depth)
@@ -117,6 +140,18 @@ class Classes:
             ("Any", value),
         ]
         return self.rng.choice(forms)
+
+    def _subclass(self, depth: int) -> tuple[str, str]:
+        kind, value = self.any(depth)
+        return self.subclass_of(self.rng.choice(list(FILLED)), kind, value)
+
+    def subclass_of(self, base: str, kind: str, value: str) -> tuple[str, str]:
+        """A subclass of a container, whose own methods change what goes in and what comes out."""
+        name = f"S{self.rng.getrandbits(32)}"  # the subclasses of earlier seeds still exist
+        declared, fill = FILLED[base]
+        self.source += f"class {name}({base}):{CHANGING_METHODS}"
+        made = fill.format(name=name, value=value)
+        return self.rng.choice([name, "Any", declared.format(kind)]), made if "__new__" in fill else f"beside({made})"
 
     def _enum(self, _depth: int) -> tuple[str, str]:
         name = f"E{next(self._numbers)}"
@@ -177,15 +212,25 @@ def complete(model):
         model.__pydantic_extra__["extra"] = Decimal("1.10")
     return model
 
+def with_item(kind, base, item):
+    value = base.__new__(kind)
+    base.__setitem__(value, "a", item)
+    return value
+
+def with_items(kind, base, *arguments):
+    value = base.__new__(kind)
+    base.__init__(value, *arguments)
+    return value
+
 def beside(value):
     value.beside = [1]
     return value
 """
 
 
-def generated(seed: int, more: str = "") -> Any:
+def generated(seed: int, more: str = "", base: str = "") -> Any:
     classes = Classes(seed)
-    kind, value = classes.any(3)
+    kind, value = classes.subclass_of(base, *classes.any(1)) if base else classes.any(3)
     source = f"{COMPLETE}{classes.source}def make():\n    return {value}\n{(ACTORS + more).format(type=kind)}"
     print(source)  # shown if the test fails
     return module(source)
@@ -258,7 +303,15 @@ def test_the_manual_says_whether_a_type_travels_and_is_kept(row: Row, tmp_path: 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_value_of_random_classes_comes_back_on_every_way(seed: int, tmp_path: Path) -> None:
-    made = generated(seed, KEEPER)
+    every_way(generated(seed, KEEPER), tmp_path, has_actors=seed % 4 == 0)
+
+
+@pytest.mark.parametrize(("seed", "base"), list(enumerate(FILLED)))
+def test_no_way_runs_the_methods_of_a_subclass_of_a_container(seed: int, base: str, tmp_path: Path) -> None:
+    every_way(generated(seed, KEEPER, base), tmp_path, has_actors=True)
+
+
+def every_way(made: Any, tmp_path: Path, *, has_actors: bool) -> None:
     value, kind = made.make(), made.Put
     message = kind(value=value)
 
@@ -267,7 +320,7 @@ def test_a_value_of_random_classes_comes_back_on_every_way(seed: int, tmp_path: 
     check(copied(value, shares_handles=True), value)
     check(stored.loads(stored.dumps(value)), value)
     check(thaw(decode_entries(codec.encode([freeze(value, may_share=True)]))[0]), value)
-    if seed % 4 == 0:
+    if has_actors:
         travel(made, tmp_path, "p")
         travel(made, tmp_path, "q")
         keep(made)

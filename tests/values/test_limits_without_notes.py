@@ -1,11 +1,10 @@
-"""The notes that zactor adds to a value do not count at any place that limits its size."""
+"""The notes that zactor adds to a value count only where the value fills a frame. No place drops them."""
 
 import re
 
 import pytest
 
 from tests.values.places_with_a_limit import LINES, PLACES, Order, Status, order, through
-from zactor.testing.stage import in_virtual_time
 
 pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
@@ -43,37 +42,32 @@ LARGEST = {
 # A node sends the gateway a description of the message's class, too. It names `NDArray`, whose text
 # depends on the version of NumPy, and is longest in 2.4.
 ARRAYS_LOSS_MAX = 184
-ASK_GAIN = 142  # the description of an ask's message does not count any more
 
 WITHOUT_ROOM = {"message", "reply", "stream", "topic", "arrays", "map", "timer", "told", "kept answer", "ask"}
-"""The places whose largest value fills a frame, and so loses its notes."""
+"""The places whose largest value fills a frame, which has no room for notes."""
+
+NOTES_BYTES_MAX = 17_600
 
 places = pytest.mark.parametrize("place", PLACES)
 
 
 @places
-def test_the_largest_value_passes(virtual, place, recwarn, monkeypatch):
-    monkeypatch.setattr("zactor.errors._warned", {})
+def test_the_largest_value_passes(virtual, place):
     pad, _ = LARGEST[place]
     pad -= ARRAYS_LOSS_MAX if place == "arrays" else 0
+    pad -= NOTES_BYTES_MAX if place in WITHOUT_ROOM else 0
 
     arrived = through(virtual, place, pad)
 
     assert isinstance(arrived, Order), arrived
     assert (len(arrived.text), arrived.lines, arrived.statuses) == (pad, order(0).lines, [Status.PAID] * LINES)
-    has_lost_notes = "comment" in arrived.lines[0].model_fields_set
-    is_warned = any("too large to say which fields" in str(each.message) for each in recwarn)
-    assert has_lost_notes == is_warned == (place in WITHOUT_ROOM)
+    assert "comment" not in arrived.lines[0].model_fields_set
 
 
 @places
-def test_a_larger_value_is_refused_with_the_size_that_the_user_sent(virtual, place):
+def test_a_larger_value_is_refused(virtual, place):
     pad, words = LARGEST[place]
-    if place == "ask":
-        pad += ASK_GAIN
-    elif place == "arrays":
-        with in_virtual_time() as other:
-            size = int(re.search(r"has (\d+) bytes", through(other, place, pad))[1])
-        pad -= size - (8 << 20)
-
-    assert words in through(virtual, place, pad + 1)
+    if place in WITHOUT_ROOM:  # it would fit without its notes
+        assert re.split(r"\d bytes", words)[1] in through(virtual, place, pad - ARRAYS_LOSS_MAX)
+    else:
+        assert words in through(virtual, place, pad + 1)

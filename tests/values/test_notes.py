@@ -11,15 +11,25 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 import pytest
-from pydantic import AnyUrl, BaseModel, ConfigDict, Field, PlainSerializer, RootModel, computed_field, create_model
+from pydantic import (
+    AnyUrl,
+    BaseModel,
+    ConfigDict,
+    Field,
+    PlainSerializer,
+    RootModel,
+    computed_field,
+    create_model,
+    field_serializer,
+    field_validator,
+)
 
 from zactor import Message, field
 from zactor.contracts.inputs import accepted
 from zactor.values import stored
 from zactor.values.codec import decoder, encoded, packed, read
-from zactor.values.exact import exact_json
-from zactor.values.given_fields import MODELS_MAX
-from zactor.values.notes import GROWTH_MAX, fitted, own_size, without_notes
+from zactor.values.models import exact_dump
+from zactor.values.notes import GROWTH_MAX, own_size, without_notes
 
 
 class Color(enum.Enum):
@@ -115,41 +125,21 @@ def body_of(message: Any) -> bytes:
 
 
 @pytest.mark.parametrize("name", FIELDS)
-def test_a_callers_model_becomes_the_dump_of_a_model_that_code_has_made(name: str) -> None:
+def test_a_model_without_its_notes_is_the_dump_of_a_model_with_all_fields_set(name: str) -> None:
     kind = MESSAGES[name]
     _, value = FIELDS[name]
     message = from_caller(kind, {"value": value}, {"value": value}, {"value": value, "comment": ""})
     model = type(message.items[0])
-    made_by_code = kind(items=[model.model_validate({"value": value})] * 3)
+    dumps = encoded([[exact_dump(model.model_validate({"value": value}))[0]] * 3])
     body = body_of(message)
 
     assert b"given" in body
-    assert without_notes(body) == body_of(made_by_code)
-    assert own_size(body) == max(len(body_of(made_by_code)), len(body) // GROWTH_MAX)
+    assert without_notes(body) == dumps
+    assert own_size(body) == max(len(dumps), len(body) // GROWTH_MAX)
     for _ in range(2):  # the second time, the reader knows the models
         arrived = read(decoder(kind), kind, body)
         assert arrived == message
         assert [each.model_fields_set for each in arrived.items] == [{"value"}, {"value"}, {"value", "comment"}]
-
-
-@pytest.mark.parametrize("name", ["Computed", "Aliased", "Url", "Open", "Serialized"])
-def test_a_value_that_fits_without_its_dumps_keeps_its_set_fields(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.errors._warned", {})
-    kind = MESSAGES[name]
-    _, value = FIELDS[name]
-    message = from_caller(kind, {"value": value})
-    body = body_of(message)
-
-    with pytest.warns(UserWarning, match="too large to carry the dumps"):
-        lighter = fitted(body, len(body) - 1, name)
-    with pytest.warns(UserWarning, match="which fields of its models are set"):
-        bare = fitted(body, len(lighter) - 1, name)
-
-    arrived = read(decoder(kind), kind, lighter)
-    assert (arrived, arrived.items[0].model_fields_set) == (message, {"value"})
-    assert b"dump" in body
-    assert lighter.count(b"\xa4dump") == 0
-    assert bare == without_notes(body)
 
 
 def test_models_with_the_same_set_fields_do_not_share_that_set() -> None:
@@ -211,16 +201,33 @@ def calls_for(kind: Any, item: dict[str, Any], count: int) -> float:
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("count", [1000, MODELS_MAX + 1])
-def test_the_note_of_an_omitted_field_costs_few_calls(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    with_notes = calls_for(MESSAGES["Text"], {"value": "a"}, count)
-    monkeypatch.setattr("zactor.contracts.inputs.keep_given_fields", lambda _message: None)
+def test_the_note_of_an_omitted_field_costs_few_calls() -> None:
+    with_notes = calls_for(MESSAGES["Text"], {"value": "a"}, 1000)
 
-    assert with_notes < 1.3 * calls_for(MESSAGES["Text"], {"value": "a"}, count)
+    assert with_notes < 1.3 * calls_for(MESSAGES["Text"], {"value": "a", "comment": ""}, 1000)
 
 
-def test_an_export_has_no_note() -> None:
-    [model] = from_caller(MESSAGES["Member"], {"value": 2}).items
+class Handle:
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Handle)
 
-    assert b'"set"' not in exact_json(model)
-    assert b'"set"' in exact_json(type(model)(value=2))  # as in 0.7.0
+
+class OnlyDumped(BaseModel, arbitrary_types_allowed=True):
+    handle: Handle
+    inner: Inner
+    comment: str = ""
+
+    @field_serializer("handle")
+    def written(self, _handle: Handle) -> str:
+        return "handle"
+
+    @field_validator("handle", mode="before")
+    @classmethod
+    def made(cls, _given: Any) -> Handle:
+        return Handle()
+
+
+def test_a_model_that_is_stored_as_its_dump_keeps_its_set_fields() -> None:
+    came = stored.loads(stored.dumps(OnlyDumped(handle=Handle(), inner=Inner())))
+
+    assert came.model_dump(exclude_unset=True) == {"handle": "handle", "inner": {}}

@@ -46,13 +46,6 @@ class Rules:
     others: Sequence[Duration | str]
 
 
-def converted(plain, annotation):
-    tolerated = []
-    value = typed(plain, annotation, tolerated=tolerated)
-    assert tolerated == []
-    return value
-
-
 @pytest.mark.parametrize(
     ("annotation", "plain", "value"),
     [
@@ -78,13 +71,14 @@ def converted(plain, annotation):
         (dict[str, float | str], {"a": "inf"}, {"a": math.inf}),
         (Rule, {"wait": "5s"}, Rule(5 * SECOND)),
         (PositiveInt | float | str, "2", "2"),
+        (bytes | str, "abcd", "abcd"),
         (Sequence[str | float], ["inf"], ["inf"]),
         (Sequence[Duration | None], ["5s"], [5 * SECOND]),
         (Sequence[Duration | bool], ["5s"], [5 * SECOND]),
     ],
 )
 def test_a_text_gets_the_first_type_that_takes_it_at_any_depth(annotation, plain, value):
-    assert converted(plain, annotation) == value
+    assert typed(plain, annotation) == value
 
 
 @pytest.mark.parametrize(
@@ -100,7 +94,7 @@ def test_a_text_gets_the_first_type_that_takes_it_at_any_depth(annotation, plain
     ],
 )
 def test_a_number_of_a_setting_keeps_its_class_if_the_union_has_it(annotation, plain, value):
-    assert repr(converted(plain, annotation)) == repr(value)
+    assert repr(typed(plain, annotation)) == repr(value)
 
 
 def at_gateway(annotation, text: str):

@@ -15,7 +15,7 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.cli.client import TopologyClient
-from zactor.cli.common import given_timeout_s, say
+from zactor.cli.common import given_timeout_s
 from zactor.cli.message_args import not_handled, words_for
 from zactor.clients.addresses import node_of, without_key
 from zactor.errors import (
@@ -157,10 +157,8 @@ class NodeAsker:
         words = words_for(found.message, fields, body)
         self._began_s += time.monotonic() - reading_s  # somebody may be typing the input
         if (kind := self._classes.get(found.instances[0].kind)) is not None:
-            return found, built(describe(kind).messages[found.message.name], words, warn=say)
+            return found, built(describe(kind).messages[found.message.name], words)
         made = await self._answer(found.instances, Write(node="", message=found.message.name, words=words))
-        for warning in made.warnings:
-            say(warning)
         return found, Opaque(
             name=found.message.wire,
             body=msgspec.Raw(made.body),

@@ -85,7 +85,7 @@ def build_message(
     messages = describe(kind).messages if messages is None else messages
     if name not in messages:
         raise not_handled(kind.__name__, name, messages)
-    return built(messages[name], words_for(described(messages[name]), fields, body), warn=say)
+    return built(messages[name], words_for(described(messages[name]), fields, body))
 
 
 def not_handled(kind: str, name: str, known: Iterable[str]) -> UserError:
@@ -96,7 +96,7 @@ def not_handled(kind: str, name: str, known: Iterable[str]) -> UserError:
 
 def with_fields(message: Any, settings: list[str]) -> Any:
     """Return a copy of a message with the values of the `FIELD=VALUE` words in `settings`. Raises `UserError`."""
-    return built(type(message), words_for(described(type(message)), settings, None), message, say)
+    return built(type(message), words_for(described(type(message)), settings, None), message)
 
 
 def describe_fields(message: type[Message[Any]]) -> str:

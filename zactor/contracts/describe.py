@@ -12,7 +12,7 @@ from zactor.contracts.model import FailureContract, LayoutParts, MessageContract
 from zactor.contracts.outputs import declared_parts, form_of
 from zactor.contracts.schemas import docstring_of, schema_of
 from zactor.declarations import by_names
-from zactor.errors import Failure, warn_user
+from zactor.errors import Failure
 from zactor.message import Message, Opaque, Ref, is_stream, item_type
 from zactor.values.secret import holds_secret
 from zactor.values.type_descriptions import describe_type
@@ -28,9 +28,11 @@ def contract_of(kind: type[Actor], layout_of: Callable[[Any], LayoutParts]) -> N
 
     def contracts(messages: dict[str, type[Message[Any]]], *, is_published: bool) -> dict[str, MessageContract]:
         found = {}
-        for name, message in _by_routes(kind, messages).items():
+        for name, (message, *namesakes) in _by_routes(messages).items():
             try:
-                if not is_published and any(each.own is Ref for each in describe_type(message).walk()):
+                if namesakes:
+                    left_out[name] = f"it may mean {message.wire} or {namesakes[0].wire}; rename one of these classes"
+                elif not is_published and any(each.own is Ref for each in describe_type(message).walk()):
                     left_out[name] = "it has a Ref, by which a caller could reach any actor"
                 elif message is not Opaque:
                     found[name] = _contract(message, layout_of(message), is_published)
@@ -43,17 +45,13 @@ def contract_of(kind: type[Actor], layout_of: Callable[[Any], LayoutParts]) -> N
     return NodeContract(handled, published, left_out, passes_on=Opaque in kind._handlers)
 
 
-def _by_routes(kind: type[Actor], messages: dict[str, type[Message[Any]]]) -> dict[str, type[Message[Any]]]:
-    """Return messages by the names of their classes, which are all that a route has. Of namesakes the last one wins."""
-    routes: dict[str, type[Message[Any]]] = {}
+def _by_routes(messages: dict[str, type[Message[Any]]]) -> dict[str, list[type[Message[Any]]]]:
+    """Group messages by the names of their classes, which are all that a route has."""
+    routes: dict[str, list[type[Message[Any]]]] = {}
     for name, message in messages.items():
-        route = message.__name__
-        if name != route and message.wire.startswith("zactor."):  # a user's message has that name
-            continue
-        if route in routes:
-            choice = f"A gateway will use {message.wire} for that name, and not {routes[route].wire}"
-            warn_user(f"{kind.__name__} handles two message classes named {route}. {choice}. Rename one of them")
-        routes[route] = message
+        is_hidden = name != message.__name__ and message.wire.startswith("zactor.")  # a user's message has that name
+        if not is_hidden:
+            routes.setdefault(message.__name__, []).append(message)
     return routes
 
 

@@ -196,9 +196,9 @@ def _without_class_notes(plain: Any) -> Any:
             return wire, _without_class_notes(msgpack.decode(body))  # a user's value within a message of zactor
         case [msgpack.Ext(data=b"dict"), keys, items] if all(isinstance(key, str) for key in keys):
             return dict(zip(keys, map(_without_class_notes, items), strict=True))
-        case [msgpack.Ext(data=b"class" | b"object"), module, name, written, *optional]:
+        case [msgpack.Ext(data=b"class" | b"object" as tag), module, name, written, *optional]:
             fields = _without_class_notes(written)
-            more = _without_class_notes(optional[0]) if optional else {}
+            more = _without_class_notes(optional[0]) if tag == b"object" else {}
             more.pop("was", None)
             more.pop("types", None)
             more.pop("dump", None)

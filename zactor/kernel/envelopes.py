@@ -10,18 +10,14 @@ from typing import Any
 import msgspec
 
 from zactor.kernel.cell import Cell
-from zactor.kernel.formats.layouts import MARK, layout_of
+from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.versions import read_message
-from zactor.message import BUILT_IN, MESSAGE_SIZE_MAX, UNDECODABLE, Message, Opaque
+from zactor.message import BUILT_IN, UNDECODABLE, Message, Opaque
 from zactor.values.bulk import split
 from zactor.values.codec import encoded
-from zactor.values.notes import fitted
 
 ENVELOPES = (f"{BUILT_IN}DurableAsk", f"{BUILT_IN}StartRun", f"{BUILT_IN}StartRunAgain")
 """The wire names of the messages whose first field is a `WrappedValue` with the message of a user."""
-
-OUTER_BYTES_MAX = 1024
-"""The most bytes that a built-in message and its letter have beside the body and the layout of a user's message."""
 
 
 class _Enclosed(msgspec.Struct, array_like=True):
@@ -35,12 +31,7 @@ class _Envelope(msgspec.Struct, array_like=True):
 def enclosed(message: Message[object]) -> tuple[bytes, tuple[bytes, ...]]:
     """Return the body and the pieces of a message that travels as bytes within a built-in message."""
     body, blobs = split(message)
-    room = MESSAGE_SIZE_MAX - OUTER_BYTES_MAX - len(layout_of(message.__class__).text) - sum(map(len, blobs))
-    content = encoded(body)
-    if len(content) <= room:
-        return content, blobs
-    # The outer bytes may be fewer. So the message may pass without its notes after all, and `fitted` has to warn.
-    return fitted(content, min(len(content) - 1, room + OUTER_BYTES_MAX), message.wire), blobs
+    return encoded(body), blobs
 
 
 def shown_name(message: Any) -> str:

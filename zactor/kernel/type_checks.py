@@ -24,7 +24,6 @@ from zactor.kernel.versions import read_answer
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque, may_change
 from zactor.values.bulk import copied_pieces, put_together, take_apart
 from zactor.values.codec import decoder, encoded, read
-from zactor.values.notes import without_notes
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -73,8 +72,6 @@ class TypeChecks:
         try:
             body, pieces = take_apart(value, kind.answer if self._of_answers else None)
             content = Raw(encoded(body))
-            if len(content) > MESSAGE_SIZE_MAX:
-                content = Raw(without_notes(bytes(content)))
             if len(content) > MESSAGE_SIZE_MAX:
                 limit = f"the limit is {MESSAGE_SIZE_MAX} bytes, plus 1 GiB for arrays and Bulk fields"
                 raise TooLarge(f"the value has {len(content)} bytes, too many to send to another process; {limit}")

@@ -7,7 +7,6 @@ is ready. All time passes in `Stage._advance`.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
@@ -55,6 +54,8 @@ from zactor.topology.read import load
 from zactor.units import TimeSpan, to_ns, to_seconds
 from zactor.values.comparing import fits
 from zactor.values.event_names import LoggedFields
+from zactor.values.rules import has_rules
+from zactor.values.shapes import arms_of
 from zactor.values.text import join
 from zactor.values.words import WrongValueError, typed
 
@@ -973,15 +974,17 @@ def stage_settings(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
     for name, value in given.items():
         if value is None or not _is_written(value):
             continue
-        tolerated: list[WrongValueError] = []
         try:
-            converted[name] = typed(value, settings[name].type, is_code=True, tolerated=tolerated)
+            converted[name] = typed(value, settings[name].type, is_code=True)
         except WrongValueError as error:
             is_whole = isinstance(value, float) and value.is_integer() and fits(settings[name].type, int(value))
-            if not (is_whole or fits(settings[name].type, value)):  # Python has written `1e9` for a whole number
+            is_of_type = is_whole or fits(settings[name].type, value)  # Python has written `1e9` for a whole number
+            if (
+                error.path
+                or not is_of_type
+                or any(map(has_rules, (settings[name].type, *arms_of(settings[name].type))))
+            ):
                 raise TypeError(f"{kind.__name__}: the setting {join(name, *error.path)}: {error}") from None
-        for each in tolerated:
-            warnings.warn(f"{kind.__name__}: the setting {join(name, *each.path)}: {each.as_warning()}", stacklevel=3)
     return converted
 
 

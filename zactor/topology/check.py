@@ -17,7 +17,7 @@ from zactor.topology.imports import Imports
 from zactor.topology.links import Links, expand
 from zactor.topology.model import NodeSpec, node_name
 from zactor.topology.refitting import refit_settings
-from zactor.topology.settings import SettingProblem, convert_settings
+from zactor.topology.settings import convert_settings
 from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import check_topics
 from zactor.values.words import digits_kept
@@ -129,11 +129,7 @@ def check_settings(
     """
     if (written := tree.follow(*path)) is not None:
         refit_settings(kind, settings, written, report)
-    warnings: list[SettingProblem] = []
-    _converted, problems = convert_settings(kind, settings, warnings)
-    for warning in warnings:
-        steps = (*path, *warning.path)
-        report.add_notice(tree.place(*steps), f"{join(within, *steps)}: {warning.message}")
+    _converted, problems = convert_settings(kind, settings)
     for problem in problems:
         steps = (*path, *problem.path)
         report.add(tree.place(*steps, of_key=problem.of_key), join(within, *steps), problem.message, problem.hint)

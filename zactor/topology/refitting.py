@@ -68,7 +68,7 @@ def _arms_in(types: list[Any]) -> Iterator[Any]:
 def _takes(types: list[Any], value: Any) -> bool:
     for each in types:
         try:
-            typed(value, each, tolerated=[])
+            typed(value, each)
         except WrongValueError:
             continue
         return True

@@ -34,13 +34,8 @@ def typed_settings(kind: type[Actor], raw: dict[str, Any]) -> dict[str, Any]:
     return converted
 
 
-def convert_settings(
-    kind: type[Actor], raw: dict[str, Any], warnings: list[SettingProblem] | None = None
-) -> tuple[dict[str, Any], list[SettingProblem]]:
-    """Convert settings as `typed_settings` does, but return the errors instead of raising them.
-
-    `warnings` gets the errors in spite of which a setting is taken: see `zactor.values.converting`.
-    """
+def convert_settings(kind: type[Actor], raw: dict[str, Any]) -> tuple[dict[str, Any], list[SettingProblem]]:
+    """Convert settings as `typed_settings` does, but return the errors instead of raising them."""
     about = describe(kind)
     converted: dict[str, Any] = {}
     problems: list[SettingProblem] = []
@@ -54,13 +49,12 @@ def convert_settings(
             text = f"{kind.__name__} has no setting {word(name)}."
             problems.append(SettingProblem((name,), text, hint or listed, of_key=True))
             continue
-        tolerated: list[WrongValueError] = []
         try:
-            converted[name] = typed(value, setting.type, tolerated=tolerated)
+            converted[name] = typed(value, setting.type)
         except WrongValueError as error:
             problems.append(SettingProblem((name, *error.path), str(error)))
-        if warnings is not None:
-            warnings += [SettingProblem((name, *each.path), each.as_warning()) for each in tolerated]
+        except Exception as error:  # its text may have a secret
+            problems.append(SettingProblem((name,), f"a validator of this setting raised {type(error).__name__}"))
     for name, setting in about.settings.items():
         if name not in raw and setting.default is msgspec.UNSET:
             text = f"missing: {kind.__name__} needs this setting: {form_of(setting.type)}"

@@ -19,7 +19,6 @@ from zactor.errors import TooLarge
 from zactor.values import arrays, tensors
 from zactor.values.array_pieces import ALIGNMENT, ArrayPiece, as_bytes, own_copy
 from zactor.values.nested_arrays import current_piece, mentions_piece
-from zactor.values.notes import fitted
 from zactor.values.packing import packed
 from zactor.values.plain import Pack, Unkeepable, changed, encoded
 from zactor.values.shapes import arms_of, array_fields, bulk_fields, class_of, resolved
@@ -53,7 +52,7 @@ def take_apart(value: Any, known_as: Any = None, *, stays_here: bool = False) ->
     finally:
         current_piece.reset(token)
     if nested.count >= MANY_ARRAYS and not stays_here:
-        body = msgspec.Raw(fitted(encoded(body), ARRAY_BYTES_MAX, type(value).__name__))
+        body = msgspec.Raw(encoded(body))
         if len(body) > ARRAY_BYTES_MAX:
             found = f"a {type(value).__name__} with {nested.count:,} arrays has {len(body):,} bytes in its body"
             fix = "join the arrays into one, by numpy.stack or numpy.concatenate, or by torch.stack or torch.cat"

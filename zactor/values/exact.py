@@ -97,7 +97,9 @@ class ExactForm:
             case "defaultdict":
                 values, factory = rest
                 return {"$defaultdict": self._mapping(first, values), "factory": factory}
-            case "class" | "object":
+            case "class":
+                return self._object(first, *rest[:2])
+            case "object":
                 return self._object(first, *rest)
             case "time":
                 return {"$datetime" if "T" in first else "$time": first, "fold": rest[0], "zone": rest[1:]}

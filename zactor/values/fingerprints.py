@@ -231,7 +231,7 @@ class _Digester:
         kind = value.__class__
         if isinstance(value, (*EXACT, Ref)):
             return self._text(value.name if isinstance(value, Ref) else str(value))
-        if base_of(kind) is not None:
+        if base_of(kind) not in (None, deque):  # stored runs know a subclass of `deque` as any other object
             return bytes(value) if isinstance(value, bytearray) else self._form(base_value(value))
         if is_array(value) and not is_tensor(value):  # stored runs know a tensor as any other object
             content = value.tolist() if value.dtype.hasobject else value.tobytes()

@@ -1,8 +1,7 @@
-"""Tells which fields of a pydantic model a caller from outside has given, and which keys the model has ignored.
+"""Tells which fields of a pydantic model are set, and which keys of its input the model has ignored.
 
 A model's dump has all fields, so its receiver takes them all for set, and `exclude_unset` omits nothing. The stored
-form knows the difference, but is slower, and recordings compare the bytes of each message. So only the models of a
-caller who has left out a field travel in the stored form. Their set of fields is a `GivenFields`.
+form knows the difference, but is larger. So a model travels in the stored form if a field within it is unset.
 
 Unlike a dump, the stored form names classes, and converts no value. So a model that could have travelled as a dump has
 a `types_checksum`, and a receiver whose types no longer fit reads it as that dump.
@@ -10,89 +9,21 @@ a `types_checksum`, and a receiver whose types no longer fit reads it as that du
 
 from __future__ import annotations
 
-import functools
 from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 from zactor.system.checksum import crc32c
-from zactor.values.classes import GivenFields, allows_extra, field_names
+from zactor.values.classes import allows_extra
 from zactor.values.models import GivenDump, adapter_of
-from zactor.values.plain import PLAIN
-from zactor.values.shapes import cached_by_type, is_model
+from zactor.values.shapes import cached_by_type
 from zactor.values.stored import FieldDump
 from zactor.values.type_descriptions import describe_type
 
-MODELS_MAX = 10_000
-"""The most models of one message that keep their set fields. The stored form of more might not fit into a message."""
-
 FRAMES_MAX = 1024
-"""The most combinations of a model and its set fields that a writer or a reader remembers. Callers choose them."""
+"""The most combinations of a model and its set fields that a writer or a reader remembers. Senders choose them."""
 
 KeyPath = tuple[str | int, ...]
-
-_COLLECTIONS = (list, tuple, set, frozenset, deque)
-
-
-def keep_given_fields(message: Any) -> None:
-    """Let the models in a caller's message tell each later receiver which of their fields are set."""
-    if not _has_model_with_defaults(message.__class__):
-        return
-    models = _models_in(message)
-    if len(models) > MODELS_MAX or all(each.__pydantic_fields_set__ >= _names_of(each.__class__) for each in models):
-        return
-    for each in models:  # also those that only contain a model with an omitted field
-        object.__setattr__(each, "__pydantic_fields_set__", GivenFields(each.__pydantic_fields_set__))
-
-
-def _models_in(message: Any) -> list[Any]:
-    """Return the models within a message, but only one more than `MODELS_MAX`. `parts_in` takes ten times as long."""
-    models: list[Any] = []
-    seen = set()  # the message of an application may contain itself
-    waiting = [message]
-    while waiting and len(models) <= MODELS_MAX:
-        each = waiting.pop()
-        if id(each) in seen:
-            continue
-        seen.add(id(each))
-        if _is_model(each.__class__):
-            models.append(each)
-            parts = each.__dict__.values()
-            if each.__pydantic_extra__:
-                parts = [*parts, *each.__pydantic_extra__.values()]
-        else:
-            parts = _parts_of(each)
-        if not PLAIN.issuperset(map(type, parts)):
-            waiting += [part for part in parts if _may_have_parts(part.__class__)]
-    return models
-
-
-def _parts_of(value: Any) -> Any:
-    if isinstance(value, dict):
-        return [*value, *value.values()]
-    if isinstance(value, _COLLECTIONS):
-        return value
-    kind: type = value.__class__
-    return [getattr(value, name, None) for name in field_names(kind) or ()]
-
-
-_is_model = functools.lru_cache(maxsize=4096)(is_model)
-
-
-@functools.lru_cache(maxsize=4096)
-def _may_have_parts(kind: Any) -> bool:
-    return issubclass(kind, (dict, *_COLLECTIONS)) or field_names(kind) is not None
-
-
-@functools.lru_cache(maxsize=4096)
-def _names_of(model: Any) -> set[str]:
-    return set(model.model_fields)
-
-
-@cached_by_type
-def _has_model_with_defaults(kind: Any) -> bool:
-    models = (each for each in describe_type(kind).walk() if each.sort == "model")
-    return any(not field.is_required for model in models for field in model.fields)
 
 
 @cached_by_type

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
+from zactor.values.shapes import unit_of
 from zactor.values.type_descriptions import FieldDescription, TypeDescription
 
 _AS_THEY_ARE: dict[Any, tuple[type, ...]] = {
@@ -13,7 +14,8 @@ _AS_THEY_ARE: dict[Any, tuple[type, ...]] = {
     int: (int,),
     float: (int, float, Decimal),
     Decimal: (int, float, Decimal, str),
-    bytes: (str, bytes),
+    bytes: (bytes,),
+    bytearray: (bytes,),
     type(None): (type(None),),
 }
 """The classes of input that a type takes without a conversion. JSON has a text for any other type without parts."""
@@ -23,7 +25,7 @@ def is_converted(described: TypeDescription, plain: Any) -> bool:
     """Return whether a part of an input has another class than its declared type has in JSON."""
     if getattr(described.own, "__pydantic_root_model__", False):
         return is_converted(described.fields[0].type, plain)
-    if described.sort == "any":
+    if described.sort == "any" or (unit_of(described.annotation) and isinstance(plain, str)):
         return False
     if described.sort == "union":
         return all(is_converted(arm, plain) for arm in described.arms)
@@ -40,16 +42,6 @@ def is_converted(described: TypeDescription, plain: Any) -> bool:
     if described.sort == "dict":
         return any(is_converted(described.parts[1], item) for item in plain.values())
     return any(is_converted(field.type, plain[key]) for key, field in _fields_by_key(described) if key in plain)
-
-
-def has_keys_of(model: TypeDescription, plain: Any) -> bool:
-    """Return whether an input has each required field of a model, and no key that the model would ignore."""
-    if model.own.__pydantic_root_model__:
-        return True
-    fields = dict(_fields_by_key(model))
-    given = {fields[key].attribute for key in plain if key in fields}
-    takes_all = fields.keys() >= plain.keys() or model.own.model_config.get("extra") == "allow"
-    return takes_all and all(field.attribute in given for field in model.fields if field.is_required)
 
 
 def _fields_by_key(described: TypeDescription) -> Iterator[tuple[str, FieldDescription]]:

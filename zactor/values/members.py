@@ -4,8 +4,9 @@ A member travels as its value. With `auto()`, a new member gives the old values 
 the writer's names. They are in the layout of a message. The stored form may hold an enum that no layout knows, as in a
 field of the type `Any`. So a member that is sent in that form has a *label* beside its value.
 
-A name that the reader lacks may be a new name of the reader's member with that value. This is assumed only if all
-names that both sides know have kept their values. A combination of flags, such as `ALL`, does not count for that.
+A name that the reader lacks is refused if its value means another member to the reader. Only a stored label may be
+older than a rename whose alias is gone again. There the value decides, if the names that both sides know have kept
+their values.
 """
 
 from __future__ import annotations
@@ -33,8 +34,8 @@ class EnumVersions(NamedTuple):
     written: Mapping[str, Any]
     present: Mapping[str, Any]
     is_flag: bool
-    has_shifted: bool
-    """Whether a name that both sides know has another value now."""
+    may_go_by_value: bool
+    """Whether a name that the reader lacks means the reader's member with that value."""
 
     def translated(self, value: Any) -> Any:
         """Return the reader's value for a value of the writer. Raises `UnknownMember`."""
@@ -53,12 +54,12 @@ class EnumVersions(NamedTuple):
             if name in self.present and (name == names[0] or not self._is_alias(name)):
                 return self.present[name]
         others = [name for name, each in self.present.items() if each == value]
-        if names and others and self.has_shifted:
+        if names and others and not self.may_go_by_value:
             raise UnknownMember(
                 f"{self.name}.{names[0]} was sent, but the receiver's class has no such member, and takes its value "
                 f"for {others[0]}; give the receiver that member first, or keep the name, as in {names[0]} = NEW_NAME"
             )
-        return value  # the member was renamed, or the class decides: it may have `_missing_`
+        return value  # the class decides: it may have `_missing_`
 
     def _is_alias(self, name: str) -> bool:
         return name != next((first for first, value in self.present.items() if value == self.present[name]), name)
@@ -92,7 +93,7 @@ def _checksums(kind: Any) -> list[int]:
     return [zlib.crc32(name) & ~0xFF | zlib.crc32(value) & 0xFF for name, value in pairs]
 
 
-def labelled_member(kind: Any, value: Any, label: bytes) -> Any:
+def labelled_member(kind: Any, value: Any, label: bytes, *, is_stored: bool) -> Any:
     """Return the member that another process has sent with this value and label. Raises ValueError."""
     try:
         if label_of(member := kind(value)) == label:
@@ -105,7 +106,8 @@ def labelled_member(kind: Any, value: Any, label: bytes) -> Any:
     pairs = zip(_checksums(kind), present.values(), strict=True)
     own = {each >> 8: each for each, bits in pairs if not issubclass(kind, enum.Flag) or bits.bit_count() == 1}
     has_shifted = any(own.get(each >> 8, each) != each for each in sample)
-    return kind(EnumVersions(kind.__name__, written, present, any(names.values()), has_shifted).translated(value))
+    versions = EnumVersions(kind.__name__, written, present, any(names.values()), is_stored and not has_shifted)
+    return kind(versions.translated(value))
 
 
 def _width(value: Any) -> int:

@@ -22,13 +22,14 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
-from zactor.values.classes import GivenFields, allows_extra, made, model_of
+from zactor.values.classes import allows_extra, made, model_of
 from zactor.values.comparing import COLLECTIONS, same
 from zactor.values.fields import tag_of
 from zactor.values.renames import former_names_of
 from zactor.values.rules import parts_of_schema
 from zactor.values.shapes import (
     arms_of,
+    cached_by_type,
     class_of,
     is_array_like,
     is_model,
@@ -62,7 +63,7 @@ class Ambiguous(ValueError):
 
 
 class GivenDump(dict[str, Any]):
-    """The dump of a caller's model. `given` has the keys that the caller has given: see `given_fields.py`."""
+    """The dump of a model with unset fields. `given` has the keys that are set: see `given_fields.py`."""
 
     given: set[str]
 
@@ -73,7 +74,7 @@ def _with_given(model: Any, plain: Any) -> Any:
         former = former_names_of(model.__class__)
         left_out = plain.keys() - plain.given
         given = (name for name in model.model_fields_set if left_out.isdisjoint((name, former.get(name))))
-        object.__setattr__(model, "__pydantic_fields_set__", GivenFields(given))
+        object.__setattr__(model, "__pydantic_fields_set__", set(given))
     return model
 
 
@@ -340,6 +341,8 @@ def _value(annotation: Any, plain: Any, is_trial: bool) -> Any:
     """Convert a part of a dump by its type alone, without validators. Raises ValueError and TypeError."""
     if annotation is plain.__class__ or (plain.__class__ is str and _is_email(annotation)):
         return plain
+    if plain.__class__ in _plain_arms(annotation):
+        return plain
     if annotation in _TEXTS:
         return adapter_of(annotation).validate_python(plain)
     kind = resolved(annotation)
@@ -364,6 +367,12 @@ def _value(annotation: Any, plain: Any, is_trial: bool) -> Any:
         key, item = pair_types(kind)
         return {_value(key, each, is_trial): _value(item, other, is_trial) for each, other in plain.items()}
     return adapter_of(kind).validate_python(plain)
+
+
+@cached_by_type
+def _plain_arms(annotation: Any) -> set[type]:
+    """Return the classes of JSON's single values that a union has. Such a value in a dump needs no conversion."""
+    return {str, int, float, bool, type(None)} & {arm for arm in arms_of(annotation) if isinstance(arm, type)}
 
 
 def _suits(kind: Any, plain: Any) -> bool:

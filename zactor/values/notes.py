@@ -1,12 +1,10 @@
 """Removes from an encoded value the *notes* that zactor has added for its reader. This needs none of the classes.
 
-The notes are the set fields of a caller's model (`given_fields.py`), the labels of members (`members.py`), and the
+The notes are the set fields of a model (`given_fields.py`), the labels of members (`members.py`), and the
 former names of fields. They may take more bytes than the value itself, but the user has not asked for them. So:
 
 - A limit counts only the `own_size` of a value, and the notes are stored on top.
-- A frame has no room on top, since its receiver refuses a larger one. A value that fits only without its notes is
-  `fitted`: it loses the notes, and the user gets a warning. The dumps of models go first, since they may double the
-  size, and only a program that is not zactor needs them.
+- A frame has no room on top, since its receiver refuses a larger one. So there the notes count.
 - A program that is not zactor gets a value `without_notes`.
 """
 
@@ -19,7 +17,6 @@ from typing import Any
 import msgspec
 from msgspec.msgpack import Ext
 
-from zactor.errors import warn_user
 from zactor.values import stored
 from zactor.values.plain import TYPED, UNDECODABLE, encoded, plain_of, unchanged
 from zactor.values.reading import DECLARED, OBJECTS
@@ -30,8 +27,8 @@ GROWTH_MAX = 16
 CACHED_SIZE_MAX = 4096
 """The most bytes of a value whose size is cached, so that the cache holds at most 1 MiB."""
 
-_NOTES = frozenset(("given", "types", "was", "dump"))
-"""The keys of `StoredObject.more` that are notes. With `given`, the key `set` is one, too."""
+_NOTES = frozenset(("set", "given", "types", "was", "dump"))
+"""The keys of `StoredObject.more` that are notes."""
 
 _OBJECT = Ext(stored.TAG, b"object")
 _UNREADABLE = (*UNDECODABLE, TypeError, LookupError, AttributeError)  # another process may send anything
@@ -39,7 +36,7 @@ _UNREADABLE = (*UNDECODABLE, TypeError, LookupError, AttributeError)  # another 
 
 def may_have_notes(content: bytes) -> bool:
     """Return False if an encoded value certainly has no notes. This only searches the bytes."""
-    return b"\x06object" in content and (b"\xa5label" in content or b"\xa5given" in content or b"\xa3was" in content)
+    return b"\x06object" in content and (b"\xa5label" in content or b"\xa3set" in content or b"\xa3was" in content)
 
 
 def own_size(content: bytes) -> int:
@@ -57,32 +54,8 @@ _size_of_small = functools.lru_cache(maxsize=256)(_size_without_notes)  # an out
 
 
 def without_notes(content: bytes) -> bytes:
-    """Return an encoded value without its notes. A caller's model that has an exact dump becomes that dump."""
+    """Return an encoded value without its notes. A model that has an exact dump becomes that dump."""
     return _NoteRemover(enters_bytes=False).rewritten(content)
-
-
-def fitted(content: bytes, size_max: int, what: str) -> bytes:
-    """Return an encoded value, without its notes if it has more than `size_max` bytes. It may still be too large."""
-    if len(content) <= size_max:
-        return content
-    if b"\xa4dump" in content and len(lighter := _DumpRemover().rewritten(content)) <= size_max:
-        _warn(
-            f"{what} is too large to carry the dumps of its models. Actors lose nothing, but a plain ZeroMQ program "
-            "would get the fields without aliases, serializers and computed fields; to avoid that, send it in parts"
-        )
-        return lighter
-    bare = without_notes(content)
-    if len(bare) <= size_max:
-        _warn(
-            f"{what} is too large to say which fields of its models are set, and how its enum members are named. "
-            "So its reader regards all fields as set, and takes members by value; to avoid that, send it in parts"
-        )
-    return bare
-
-
-def _warn(text: str) -> None:
-    with contextlib.suppress(UserWarning):  # a filter that makes errors of warnings must refuse no value
-        warn_user(text)
 
 
 class _NoteRemover:
@@ -117,7 +90,7 @@ class _NoteRemover:
         more = _entries(packed_more)
         if "member" in more:
             fields = _packed_like(fields, {"value": _entries(fields)["value"]})
-        kept = {key: item for key, item in more.items() if key not in _NOTES and (key != "set" or "given" not in more)}
+        kept = {key: item for key, item in more.items() if key not in _NOTES}
         return [_OBJECT, module, name, fields, _packed_like(packed_more, kept)]
 
     def _extension(self, extension: Ext) -> Any:
@@ -127,20 +100,6 @@ class _NoteRemover:
             if tag == _OBJECT and "types" in (more := _entries(packed_more)):
                 return msgspec.Raw(more["dump"]) if "dump" in more else _dump_of(content)
         return Ext(extension.code, self.rewritten(content))
-
-
-class _DumpRemover(_NoteRemover):
-    """Removes only the dumps that stand beside the fields of models."""
-
-    def __init__(self) -> None:
-        super().__init__(enters_bytes=False)
-
-    def _object(self, module: str, name: str, fields: Any, packed_more: Any) -> list[Any]:
-        kept = {key: item for key, item in _entries(packed_more).items() if key != "dump"}
-        return [_OBJECT, module, name, fields, _packed_like(packed_more, kept)]
-
-    def _extension(self, extension: Ext) -> Any:
-        return Ext(extension.code, self.rewritten(bytes(extension.data)))
 
 
 def _entries(packed: Any) -> dict[Any, Any]:

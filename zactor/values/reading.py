@@ -63,7 +63,6 @@ _MAPS = frozenset((0xDE, 0xDF, *range(0x80, 0x90)))
 """The bytes with which an extension, an array and a map begin in msgpack."""
 
 _items = msgspec.msgpack.Decoder(list[Raw]).decode
-_parts_of_object = msgspec.msgpack.Decoder(tuple[Raw, str, str, Any, Raw], ext_hook=extension).decode
 _by_name = msgspec.msgpack.Decoder(dict[str, Raw]).decode
 
 
@@ -87,7 +86,7 @@ def value_of(kind: Any, plain: Any, inner: Callable[[Any, Any], Any] | None = No
         return arrays.from_plain(kind, plain)
     if is_secret(own) and hasattr(own, "get_secret_value"):
         return models.adapter_of(kind).validate_python(plain)
-    if own is collections.deque or own is collections.defaultdict or _is_derived(own):
+    if _is_derived(own):
         return _derived(kind, plain, inner or value_of)
     return simple_of(kind, plain)
 
@@ -109,11 +108,11 @@ def _derived(kind: Any, plain: Any, inner: Callable[[Any, Any], Any]) -> Any:
     if issubclass(own, Mapping):
         base: Any = dict[pair_types(kind)]  # type: ignore[misc]
     else:
-        base = base_of(own) or list
+        base = list if issubclass(own, collections.deque) else base_of(own)
         base = base[item_types(kind, 1)] if base in (list, set, frozenset) else base
     value = msgspec.convert(plain, base, str_keys=True, dec_hook=inner)
-    if own is collections.defaultdict:
-        return own(None, value)
+    if issubclass(own, collections.defaultdict):
+        return classes.derived(own, collections.defaultdict(None, value))
     return own(value) if isinstance(value, Collection | int | float) else classes.derived(own, value)
 
 
@@ -142,7 +141,7 @@ class ValueReader:
         self._kind = kind
         self._decoders: list[tuple[Any, Decode | None]] = []
         self._found: dict[tuple[str, str], type] = {}
-        self._given_models: dict[tuple[str, str, bytes], tuple[type, Any, classes.GivenFields]] = {}
+        self._given_models: dict[tuple[str, str, int], Any] = {}
         self.decode: Decode = self.in_c(kind) or self.by_parts
 
     def in_c(self, kind: Any) -> Decode | None:
@@ -196,34 +195,43 @@ class ValueReader:
     def _extension(self, code: int, content: memoryview) -> Any:
         if code not in OBJECTS:
             return extension(code, content, self._extension)
-        if code == LOOSE:
-            return self.loose(bytes(content))
         stored_form = bytes(content)
-        return self._given_model(stored_form) if b"\xa5types" in stored_form else self.of_stored(stored_form)
+        if code == LOOSE:
+            return stored.loads(stored_form, unchanged, make=self._object_of_any_class)
+        if b"\xa5types" in stored_form:
+            with contextlib.suppress(Exception):  # `of_stored` has another way, or the better error
+                return self._given_part(decode_any(stored_form))
+        return self.of_stored(stored_form)
 
-    def _given_model(self, content: bytes) -> Any:
-        """Decode as `of_stored` does, but quickly if a caller's model differs from an earlier one only in values."""
-        try:
-            _, module, name, fields, more = _parts_of_object(content)
-            key = module, name, bytes(more)
-            if (known := self._given_models.get(key)) is not None:
-                kind, names, is_set = known
-                fields = stored.unpacked(fields, unchanged, self._object)
-                if tuple(fields) == names and stored.FieldDump not in map(type, fields.values()):
+    def _given_part(self, part: Any) -> Any:
+        """Rebuild a decoded part as `of_stored` does, but several times as fast for models whose types still fit."""
+        match part:
+            case [_, module, name, fields, [_, ["types", "given", "set", *_], [checksum, _, [_, is_set], *_]]]:
+                kind = self._given_models.get((module, name, checksum)) or self._given_model(module, name, checksum)
+                if fields.__class__ is list:
+                    _, names, items = fields
+                    fields = dict(zip(names, self._given_parts(items), strict=True))
+                if kind and tuple(fields) == field_names(kind) and stored.FieldDump not in map(type, fields.values()):
                     return classes.model_of(kind, fields, is_set)
-        except Exception:  # `of_stored` has another way, or the better error
-            return self.of_stored(content)
-        value = self.of_stored(content)
-        kind = value.__class__
-        if is_model(kind) and models.has_plain_dump(kind) and len(self._given_models) < FRAMES_MAX:
-            notes = stored.loads(bytes(more), unchanged, for_people=True)
-            if notes.keys() == {"types", "given", "set"} and notes["types"] == types_checksum(kind):
-                self._given_models[key] = kind, field_names(kind), classes.GivenFields(notes["set"])
-        return value
+            case [tag, items] if tag.data == b"list":
+                return self._given_parts(items)
+        return stored.unpacked(part, unchanged, self._object)
+
+    def _given_parts(self, parts: list[Any]) -> list[Any]:
+        return [self._given_part(each) if each.__class__ is list else each for each in parts]
+
+    def _given_model(self, module: str, name: str, checksum: int) -> Any:
+        """Return and remember the declared model that a sender has named, or None if it is unusual or differs."""
+        kind = self.find(module, name)
+        if kind not in self.declared or models.usual_fields(kind) is None or checksum != types_checksum(kind):
+            return None
+        if len(self._given_models) < FRAMES_MAX:
+            self._given_models[module, name, checksum] = kind
+        return kind
 
     def loose(self, content: bytes) -> Any:
-        """Decode the stored form in a place of the type `Any`. An object of an unknown class becomes a dict."""
-        return stored.loads(content, unchanged, make=self._object_or_fields)
+        """Decode a stored value for a program that may lack its classes. An object of such a class becomes a dict."""
+        return stored.loads(content, unchanged, make=functools.partial(self._object_or_fields, is_stored=True))
 
     def of_stored(self, content: bytes) -> Any:
         """Decode a value in the stored form, with the classes that `find` returns. Raises ValueError."""
@@ -236,7 +244,7 @@ class ValueReader:
             raise
 
     def _part_of_dump(self, each: stored.StoredObject) -> Any:
-        """Read an object within a caller's model whose classes have changed: see `given_fields.py`."""
+        """Read an object within a model whose classes have changed: see `given_fields.py`."""
         more = each.more or {}
         if "types" in more:
             dump = given_dump(each.fields, more)
@@ -244,12 +252,13 @@ class ValueReader:
         is_numbered = "member" in more and not isinstance(each.fields["value"], str)  # only its class knows its meaning
         return self._object(each) if is_numbered else self._object_or_fields(each)
 
-    def _object(self, each: stored.StoredObject) -> Any:
+    def _object(self, each: stored.StoredObject, *, is_stored: bool = False) -> Any:
         """Make an object that was sent. Raises `Ambiguous` if the sender's class may have a field by another name."""
         kind: Any = stored.class_for(each, self.find)
         if issubclass(kind, enum.Enum):
             label = each.fields.get("label")
-            return kind(each.fields["value"]) if label is None else labelled_member(kind, each.fields["value"], label)
+            value = each.fields["value"]
+            return kind(value) if label is None else labelled_member(kind, value, label, is_stored=is_stored)
         if each.more and "types" in each.more:
             if self.declared and kind not in self.declared:
                 raise ValueError(f"a {kind.__name__} was sent, which the receiver's class does not declare")
@@ -264,13 +273,21 @@ class ValueReader:
         models.check_names(kind, sorted(left), [name for name in names if name not in sources])
         return stored.object_of(each, kind, {old: new for new, old in sources.items() if old != new})
 
-    def _object_or_fields(self, each: stored.StoredObject) -> Any:
+    def _object_of_any_class(self, each: stored.StoredObject) -> Any:
+        if self.find(each.module, each.name) is None:
+            raise ValueError(
+                f"a place of the type Any has a {each.name} of {each.module}, which the receiver cannot import; "
+                "define that class in a module that the receiver imports, or send a dict"
+            )
+        return self._object(each)
+
+    def _object_or_fields(self, each: stored.StoredObject, *, is_stored: bool = False) -> Any:
         """Make an object that was sent, or return its fields if this process cannot import the object's class."""
         try:
             stored.class_for(each, self.find)
         except (LookupError, ImportError):
             return stored.fields_for_people(each)
-        return self._object(each)
+        return self._object(each, is_stored=is_stored)
 
     def by_parts(self, body: bytes | Raw) -> Any:
         """Decode a value that may have extensions anywhere. Raises `msgspec.MsgspecError` and ValueError."""

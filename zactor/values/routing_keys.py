@@ -15,7 +15,7 @@ from zactor.values.reading import OBJECTS
 
 
 def bare_key(value: bytes) -> bytes:
-    """Return a value without the labels of members, and with each model of a caller as its dump."""
+    """Return a value without the labels of members, and with each model with unset fields as its dump."""
     if b"\xa5label\xc4" in value or b"\xa5given\xa3set" in value:  # most keys need no decoding
         with contextlib.suppress(Exception):  # the receiver of the value reports its damage
             return msgpack.encode(msgpack.decode(value, ext_hook=_bare_extension))

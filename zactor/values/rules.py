@@ -13,7 +13,7 @@ import typing
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from zactor.values.shapes import bare, cached_by_type, class_of, is_model, resolved, types_of
+from zactor.values.shapes import bare, cached_by_type, class_of, is_model, resolved
 
 _LIBRARIES = ("pydantic", "annotated_types")
 
@@ -24,19 +24,11 @@ def has_rules(annotation: Any) -> bool:
     if any(type(each).__module__.partition(".")[0] in _LIBRARIES for each in extras):
         return True
     inner = getattr(annotation, "__value__", None) if type(annotation).__name__ == "TypeAliasType" else None
+    if isinstance(annotation, typing.NewType):
+        inner = annotation.__supertype__
     if typing.get_origin(annotation) in (typing.Final, typing.Required, typing.NotRequired):
         inner = typing.get_args(annotation)[0]
     return inner is not None and has_rules(inner)
-
-
-def has_rules_within(annotation: Any) -> bool:
-    """Return whether a type or any type within it has pydantic's constraints. Those inside a model do not count."""
-    parts = [annotation]
-    for part in parts:  # the list grows during the loop
-        if not is_model(kind := resolved(part)):
-            inner = () if class_of(kind) is typing.Literal else (*typing.get_args(kind), *types_of(kind).values())
-            parts += [each for each in inner if each not in parts and each is not Ellipsis]
-    return any(map(has_rules, parts))
 
 
 def without_rules(annotation: Any) -> Any:

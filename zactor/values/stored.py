@@ -8,7 +8,7 @@ extensions of `plain.py`. Every other value is an array that begins with a *tag*
 
     [list, items]                          also tuple, set and frozenset
     [dict, keys, values]                   also Counter and OrderedDict
-    [class, module, name, fields]          an object that has only fields, or a member of an enum
+    [class, module, name, fields]          an object that has only fields, a member of an enum, or a model's dump
     [object, module, name, fields, more]   any other object: see `StoredObject`
 
 Classes and fields are found by name, so the code may change after a value was stored (`changes.py`). Reading makes
@@ -87,7 +87,7 @@ class StoredObject(NamedTuple):
 
     - `attributes`: the attributes beside the fields.
     - `set`: the fields of a model that were set explicitly.
-    - `given`: True if `set` is a `GivenFields`.
+    - `given`: True if the model has the stored form only for the sake of `set`.
     - `types`: the `types_checksum` of a model that was sent in place of its dump.
     - `dump`: that dump, encoded, if the fields do not show it. Only `notes.py` reads it.
     - `arguments`: the type arguments of a generic model.
@@ -271,8 +271,6 @@ class ValueWriter:
             if not kind.model_fields.keys().isdisjoint(value.__pydantic_extra__ or ()):
                 raise Unkeepable(f"{kind.__name__} has an extra value with the name of a field: remove it")
             more = self._beside_fields(value)
-            if value.__pydantic_fields_set__.__class__ is classes.GivenFields:
-                more["given"] = True
             if "given" in more or value.__pydantic_fields_set__ != fields.keys() - kind.__private_attributes__.keys():
                 more["set"] = self._packed(sorted(value.__pydantic_fields_set__))
             if generic["origin"] is not None:
@@ -287,7 +285,8 @@ class ValueWriter:
             with contextlib.suppress(Exception):  # the model's own serializers and validators may handle that field
                 plain = models.dump_of(value)
                 if same(models.from_stored_dump(kind, plain), value):
-                    return _TAGS["class"], *self._name(kind), self._packed(plain)  # no `more`: that marks a dump
+                    dump = _TAGS["class"], *self._name(kind), self._packed(plain)  # no `more`: that marks a dump
+                    return (*dump, _set_fields_in(value)) if classes.has_unset_fields(value) else dump
             raise
         finally:
             self._marks_members = marked
@@ -435,6 +434,19 @@ def _differences(model: Any, dump: Any, fields: dict[str, Any], packed: Any) -> 
     return {"shown": shown, "texts": texts, "bare": is_bare and ("root" in fields or "root" in shown)}
 
 
+def _set_fields_in(model: Any) -> list[list[str]]:
+    """Return the set fields of each model within a model that is stored as its dump."""
+    return [sorted(each.__pydantic_fields_set__) for each in classes.models_in(model)]
+
+
+def _with_set_fields(model: Any, set_fields: list[list[str]]) -> Any:
+    """Undo `_set_fields_in`, unless the classes have changed so much that there are other models."""
+    found = list(classes.models_in(model))
+    for each, names in zip(found, set_fields, strict=True) if len(found) == len(set_fields) else ():
+        each.__pydantic_fields_set__.intersection_update((*names, *renamed(each.__class__, names).values()))
+    return model
+
+
 def _fields_in(value: Any) -> dict[str, Any]:
     try:
         return fields_in(value)
@@ -525,7 +537,9 @@ def unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObje
         class_name, fields, *optional = rest
         more = unpacked(optional[0], other, make) if name == "object" else None
         stored = StoredObject(module=first, name=class_name, fields=unpacked(fields, other, make), more=more)
-        return fields_for_people(stored) if make is None else make(stored)
+        if make is None:
+            return fields_for_people(stored)
+        return _with_set_fields(make(stored), *optional) if optional and name == "class" else make(stored)
     items = _each_unpacked(first, other, make)
     if name in _SEQUENCES or name == "deque":
         if make is None:
@@ -665,7 +679,7 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
         return kind(fields["value"])
     has_only_fields = stored.more is not None and more.keys() <= {"set", "given", "shown", "texts"}
     if has_only_fields and not new_names and _has_usual_fields(kind, fields):
-        return classes.model_of(kind, fields, classes.GivenFields(more["set"]) if "given" in more else more.get("set"))
+        return classes.model_of(kind, fields, more.get("set"))
     attributes = more.get("attributes", {})
     names = field_names(kind)
     if names is None:
@@ -689,7 +703,7 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
         else:
             fields[name] = item.plain
     is_set = [(new_names or {}).get(name, name) for name in more["set"]] if "set" in more else None
-    value = classes.made(kind, fields, classes.GivenFields(is_set or ()) if "given" in more else is_set)
+    value = classes.made(kind, fields, is_set)
     return classes.with_attributes(value, {name: item for name, item in attributes.items() if name not in names})
 
 

@@ -327,3 +327,11 @@ async def test_each_second_has_room_for_the_same_number_of_logged_refusals() -> 
     for _ in range(2):
         assert sum(log.count_refusal() for _ in range(2 * EVENTS_MAX)) == EVENTS_MAX
         await asyncio.sleep(1.5)
+
+
+@virtual
+async def test_a_pool_serves_no_name_that_means_other_messages_to_its_workers() -> None:
+    pool = NodeContract({}, {}, {}, passes_on=True, behind=("north", "south"))
+    contracts = {"pool": pool, "north": SHOP, "south": shop_with(wire="south.Add")}
+    async with serving(contracts, "pool") as (service, _):
+        assert "it may mean shop.Add or south.Add" in str(await error_of(service.route("pool", "Add")))

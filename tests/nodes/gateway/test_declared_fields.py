@@ -3,26 +3,29 @@
 from __future__ import annotations
 
 import json
-import pickle
+import math
 import sys
 import types
-import warnings
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
 
 import msgspec
+import numpy as np
 import pydantic
 import pytest
 import typing_extensions
 from msgspec import UNSET, UnsetType
+from numpy.typing import NDArray
 from pydantic import BaseModel, Field
 
 from nodes.gateway.catalog import MessageRoute
-from nodes.gateway.service import plain_here
-from zactor import Message
-from zactor.contracts.describe import _contract
-from zactor.contracts.inputs import accepted
+from nodes.gateway.errors import GatewayError
+from nodes.gateway.mirror import mirror_of
+from nodes.gateway.service import GatewayService, plain_here
+from zactor import Actor, Message, on
+from zactor.contracts.describe import _contract, contract_of
+from zactor.contracts.inputs import WrongField, accepted
 from zactor.contracts.outputs import rendered
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.queries.descriptions import FieldArgument, built
@@ -30,8 +33,8 @@ from zactor.message import Opaque
 from zactor.recording.values import extension, freeze, thaw
 from zactor.servers import sidecar
 from zactor.values import stored
-from zactor.values.codec import decode_any, decoder, encoded, packed, read
-from zactor.values.converting import Converter
+from zactor.values.codec import decoder, encoded, packed, read
+from zactor.values.converting import Converter, WrongValueError
 from zactor.values.copying import copied
 
 T = TypeVar("T")
@@ -110,8 +113,6 @@ PART = {"order": 7, "cents": 100}
         (Refund | PartRefund, {"order": 7, "cents": None}, Refund),
         (Refund | Receipt, {"order": 7}, Refund),
         (Refund | Receipt, PART, Refund),
-        (Refund | Voucher, {"order": 7, "kind": "cash"}, Refund),
-        (Refund | Legacy, PART, Refund),
         (Legacy | dict, {"number": 7}, Legacy),
         (Joined | Refund, {"shop": "a", "order": 7}, Joined),
         (Return | PartRefund, PART, PartRefund),
@@ -123,18 +124,20 @@ def test_a_union_takes_the_first_model_that_ignores_the_fewest_keys(union, plain
     assert type(Converter(is_written=is_written).value(union, plain)) is chosen
 
 
-class Refunding(Message[None]):
-    what: Refund | PartRefund
+@pytest.mark.parametrize("is_written", [False, True])
+@pytest.mark.parametrize(
+    ("union", "wrong"),
+    [
+        (Refund | PartRefund, {"order": 7, "cents": -1}),
+        (Refund | PartRefund, {"order": 7, "currency": "GBP"}),
+        (Refund | Voucher, {"order": 7, "kind": "cash"}),
+    ],
+)
+def test_a_field_that_only_a_refusing_model_has_is_not_ignored(union, wrong, is_written):
+    with pytest.raises(WrongValueError, match="this key would be lost") as raised:
+        Converter(is_written=is_written).value(union, wrong)
 
-
-@pytest.mark.parametrize("wrong", [{"order": 7, "cents": -1}, {"order": 7, "currency": "GBP"}])
-def test_a_field_that_only_a_refusing_model_has_is_not_ignored_without_a_word(wrong):
-    with pytest.warns(UserWarning, match=f"Refunding.what: {[*wrong][-1]} is ignored"):
-        assert posted(Refunding, {"what": wrong}).what == Refund(order=7)
-
-    tolerated = []
-    assert Converter(tolerated=tolerated).value(Refund | PartRefund, wrong | {"note": 1}) == Refund(order=7)
-    assert len(tolerated) == 1
+    assert raised.value.path == ([*wrong][-1],)
 
 
 class ById(BaseModel):
@@ -154,15 +157,6 @@ class ByCodeAndShop(BaseModel):
     shop: str
 
 
-class ByCheckedCode(BaseModel):
-    code: str = Field(alias="value")
-
-    @pydantic.field_validator("code")
-    @classmethod
-    def check(cls, code: str) -> str:
-        raise SystemExit("no validator runs for a warning")
-
-
 class ByFlag(BaseModel):
     value: bool
 
@@ -180,10 +174,9 @@ class ByPrice(BaseModel):
 
 
 @pytest.mark.parametrize(
-    ("first", "later", "value", "is_warned"),
+    ("first", "later", "value", "is_later"),
     [
         (ById, ByCode, "007", True),
-        (ById, ByCheckedCode, "007", True),
         (ByFlag, ById, 1, True),
         (ById, ByFlag, True, True),
         (ByIds, ByCodes, [{"value": "007"}], True),
@@ -195,25 +188,13 @@ class ByPrice(BaseModel):
         (ByPrice, ById, 7, False),
     ],
 )
-def test_a_union_keeps_its_choice_but_names_a_later_model_that_needs_no_conversion(first, later, value, is_warned):
-    reread = []
+@pytest.mark.parametrize("is_written", [False, True])
+def test_a_union_takes_the_model_that_needs_no_conversion(first, later, value, is_later, is_written):
+    converter = Converter(is_written=is_written)
 
-    chosen = Converter(is_written=False, reread=reread).value(first | later, {"value": value})
+    [in_list] = converter.value(list[first] | list[later], [{"value": value}])
 
-    assert type(chosen) is first
-    assert [f"although {later.__name__} takes it" in str(each) for each in reread] == [True] * is_warned
-
-
-class Find(Message[None]):
-    by: list[ById | ByCode]
-
-
-def test_that_warning_comes_once(recwarn):
-    warnings.simplefilter("default")
-    for code in ("007", "008"):
-        posted(Find, {"by": [{"value": code}] * 2})
-
-    assert ["Find.by: the input is converted for ById" in str(each.message) for each in recwarn] == [True]
+    assert type(converter.value(first | later, {"value": value})) is type(in_list) is (later if is_later else first)
 
 
 # --- fields that a caller has left out
@@ -252,12 +233,14 @@ WAYS = {
 @pytest.mark.parametrize("way", WAYS)
 def test_exclude_unset_knows_what_the_caller_left_out(way):
     body = {"change": {"addresses": [{"city": None}]}}
+    by_code = Update(change=Change(addresses=[Address(city=None)]))
 
-    for message in (posted(Update, body), built(Update, [FieldArgument("", json.dumps(body).encode())])):
+    for message in (posted(Update, body), built(Update, [FieldArgument("", json.dumps(body).encode())]), by_code):
         arrived = sent(WAYS[way](sent(message))).change
 
         assert arrived.model_dump(exclude_unset=True) == body["change"]
-        assert decode_any(encoded(packed(arrived, Change))) == arrived.model_dump(), "an answer keeps its quick form"
+        answer = read(decoder(Change), Change, encoded(packed(arrived, Change)))
+        assert answer.model_dump(exclude_unset=True) == body["change"]
 
 
 @pytest.mark.parametrize("message", [Rename(), Patch(count=1), Patch(name="a"), Patch(address=Address(city="b"))])
@@ -269,7 +252,7 @@ ORDERS = """
 from decimal import Decimal
 from enum import Enum
 from pydantic import BaseModel, HttpUrl
-from zactor import Message
+from zactor import Actor, Message, on
 
 Size = Enum("Size", {"SMALL": "s"})
 
@@ -444,21 +427,96 @@ class Part:
     content: bytes | None
 
 
-class Keep(Message[None]):
-    name: str
-    content: bytes
-    parts: dict[str, list[Part]]
+def through_gateway(kind, body, form):
+    """Convert a body as a gateway does: by itself if it can, and else as the node does."""
+    contract = _contract(kind, layout_of(kind), False)
+    try:
+        if not contract.has_plain_fields:
+            return accepted(kind, body if form == "json" else encoded(body), form)
+        route = MessageRoute("users", "users", contract, mirror_of(contract.fields), is_published=False)
+        return read(decoder(kind), kind, GatewayService.message_here(None, route, body, form).body)
+    except (WrongField, GatewayError) as refusal:
+        return str(refusal)
 
 
-def test_a_string_for_bytes_is_logged_once_for_each_field(events):
-    declared = route_of(Keep).declared
-    assert declared.takes_bytes
+def message_with(annotation, **more):
+    body = {"__annotations__": {"value": annotation} | dict.fromkeys(more, float), "__module__": __name__}
+    return type(Message)("Given", (Message,), body | more)
 
-    declared.warn_of_base64({"name": "a", "content": b"a", "parts": {"a": [{"content": b"a"}]}})
-    assert events == []
-    for key in "ab":
-        declared.warn_of_base64({"name": "a", "content": "YQ==", "parts": {key: [{"content": "YQ=="}]}})
-    assert [each["field"] for each in events] == ["Keep.content", "Part.content"]
+
+@pytest.mark.parametrize(
+    ("annotation", "wrap"),
+    [
+        (bytes, lambda each: each),
+        (bytearray, lambda each: each),
+        (dict[str, list[Part]], lambda each: {"a": [{"content": each}]}),
+        (tuple[Decimal, bytes], lambda each: ["1", each]),
+    ],
+)
+def test_msgpack_has_bytes_so_a_string_is_not_taken_for_base64(annotation, wrap):
+    kind = message_with(annotation)
+
+    assert "use_bin_type" in through_gateway(kind, {"value": wrap("password")}, "msgpack")
+    assert "b'password'" in repr(through_gateway(kind, {"value": wrap(b"password")}, "msgpack").value)
+    assert "b'a'" in repr(through_gateway(kind, json.dumps({"value": wrap("YQ==")}).encode(), "json").value)
+
+
+class Weight(BaseModel):
+    grams: float
+    limit: float = math.inf
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "form"),
+    [
+        (Decimal, b'"Infinity"', "json"),
+        (list[Decimal], b'["1", "sNaN"]', "json"),
+        (dict[Decimal, int], b'{"-inf": 1}', "json"),
+        (tuple[Decimal, float], b"[1, 1e999]", "json"),
+        (Weight, b'{"grams": "inf"}', "json"),
+        (float, math.inf, "msgpack"),
+        (dict[str, Any], {"a": [math.nan]}, "msgpack"),
+        (Decimal, -math.inf, "msgpack"),
+        (NDArray[np.float32], [1, math.nan], "msgpack"),
+    ],
+)
+def test_no_caller_gives_nan_or_an_infinity(annotation, value, form):
+    body = b'{"value": %b}' % value if form == "json" else {"value": value}
+
+    assert "expected a finite number" in through_gateway(message_with(annotation), body, form)
+
+
+def test_a_default_may_be_infinite_and_bytes_may_look_so():
+    looks_so = msgspec.msgpack.encode(math.inf)
+
+    assert through_gateway(message_with(Weight), {"value": {"grams": 1}}, "msgpack").value.limit == math.inf
+    assert through_gateway(message_with(bytes), {"value": looks_so}, "msgpack").value == looks_so
+    assert through_gateway(message_with(int, limit=math.inf), {"value": 1}, "msgpack").limit == math.inf
+
+
+def test_the_gateway_itself_shows_an_answer_with_unset_fields():
+    route = route_of(types.new_class("Fetch", (Message[list[Address]],)))
+    output = Opaque(name="", body=encoded(packed([Address(city="Oslo")], list[Address])))
+
+    assert plain_here(route, output) == [{"city": "Oslo", "street": None}]
+
+
+NORTH, SOUTH = (type(Message)("Get", (Message,), {}, wire=f"{each}.Get") for each in ("north", "south"))
+
+
+class Namesakes(Actor):
+    @on
+    def north(self, message: NORTH) -> None: ...
+
+    @on
+    def south(self, message: SOUTH) -> None: ...
+
+
+def test_neither_of_two_messages_with_one_name_is_served():
+    contract = contract_of(Namesakes, layout_of)
+
+    assert "Get" not in contract.handled
+    assert contract.left_out["Get"] == "it may mean north.Get or south.Get; rename one of these classes"
 
 
 # --- keys that are declared in other ways
@@ -502,7 +560,3 @@ def test_an_answer_keeps_each_declared_key(kind, value, expected, monkeypatch):
     message = types.new_class("Fetch", (Message[kind],), exec_body=lambda body: body.update(__module__=__name__))
     route = MessageRoute("node", "node", _contract(message, layout_of(message), False), None, is_published=False)
     assert plain_here(route, Opaque(name="", body=encoded(packed(value, kind)))) == expected == rendered(value, kind)
-
-
-def test_the_pickle_of_a_callers_model_needs_no_zactor():
-    assert b"zactor" not in pickle.dumps(posted(PartRefund, {"order": 1, "cents": 2}))

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import secrets
+from decimal import Decimal
 from pathlib import Path
-from typing import TypedDict
+from typing import Annotated, TypedDict
 
 import msgspec
 import pytest
@@ -21,7 +22,6 @@ from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Opaque, encode
 from zactor.testing import Simulated
 from zactor.values.codec import packed
-from zactor.values.converting import WrongValueError
 
 READING = f"{Path(__file__).parents[3]}/configs/pipeline.py:Reading"
 
@@ -107,13 +107,6 @@ class Configured(Message[None]):
     limits: Limits
 
 
-def test_a_key_that_was_overlooked_before_is_tolerated() -> None:
-    tolerated: list[WrongValueError] = []
-
-    assert message_of([b"k", b'{"limits":{"limt":1}}'], Configured, tolerated) == Configured(limits={})
-    assert [each.path for each in tolerated] == [("limt",)]
-
-
 class Item(BaseModel):
     name: str
     unit_count: int = Field(1, alias="unitCount")
@@ -140,3 +133,23 @@ def test_a_model_leaves_as_its_declared_fields_and_comes_back() -> None:
     assert json.loads(frames[1]) == {"items": [{"name": "tea", "unitCount": 1, "token": None}], "receipt": "a/b"}
     assert message_of(frames, Sold) == sold
     assert json.loads(private_frames[1])["items"] == [{"name": "tea", "unitCount": 1, "token": "**********"}]
+
+
+class Measured(Message[None]):
+    share: Annotated[int, Field(le=100)] = 0
+    weight: float = 0.0
+    price: Decimal = Decimal(0)
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "error"),
+    [
+        (Configured, b'{"limits": {"limt": 1}}', "no field 'limt'"),
+        (Measured, b'{"share": 4000}', "less than or equal to 100"),
+        (Measured, b'{"weight": "inf"}', "finite"),
+        (Measured, b'{"price": "NaN"}', "finite"),
+    ],
+)
+def test_no_wrong_value_is_published(kind, fields, error) -> None:
+    with pytest.raises(Exception, match=error):
+        message_of([b"k", fields], kind)

@@ -19,8 +19,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from msgspec import Raw
-
 from zactor.errors import ActorFailed, ActorStopped, AskCycle, ConnectionLost, Failure, Overloaded, TooLarge
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.asking.cancelling import TAKEN_BACK as TAKEN_BACK
@@ -45,10 +43,9 @@ from zactor.kernel.formats.wire import (
 )
 from zactor.kernel.queries import capacity
 from zactor.kernel.queries.work import FullMailboxes
-from zactor.message import MESSAGE_SIZE_MAX, NAME_LENGTH_MAX, Opaque, Ref, detached
+from zactor.message import NAME_LENGTH_MAX, Opaque, Ref, detached
 from zactor.values.bulk import Piece, copied_pieces, take_apart
-from zactor.values.codec import SCALARS, encoded
-from zactor.values.notes import fitted
+from zactor.values.codec import SCALARS
 from zactor.values.text import readable
 
 if TYPE_CHECKING:
@@ -373,11 +370,7 @@ def _body_for(link: PeerLink, name: str, body: Any, pieces: tuple[Piece, ...]) -
     `name` is empty for an answer.
     """
     if is_large(body, pieces) and (objection := objection_to_large(link)):
-        body = Raw(fitted(encoded(body), MESSAGE_SIZE_MAX - sum(map(len, pieces)), name or "an answer"))
-        if is_large(body, pieces):
-            what = name or "it"
-            size = size_of(body, pieces)
-            raise TooLarge(f"{what} has {size} bytes; {objection}")
+        raise TooLarge(f"{name or 'it'} has {size_of(body, pieces)} bytes; {objection}")
     return body
 
 

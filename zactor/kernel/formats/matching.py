@@ -126,9 +126,12 @@ class VersionMatch:
     # --- enums and collections
     def _members(self, theirs: TypeEntry, ours: TypeEntry, place: _Place) -> Mapper:
         moved = [ours.members[name] for name, value in theirs.members.items() if ours.members.get(name, value) != value]
-        has_shifted = any(not (theirs.sort == ours.sort == "flag") or value.bit_count() == 1 for value in moved)
-        versions = EnumVersions(theirs.name, theirs.members, ours.members, theirs.sort == "flag", has_shifted)
-        for name in (name for name in theirs.members if name not in ours.members):
+        has_names = "literal" not in (theirs.sort, ours.sort)
+        versions = EnumVersions(
+            theirs.name, theirs.members, ours.members, theirs.sort == "flag", not (has_names or moved)
+        )
+        unknown = [name for name in theirs.members if name not in ours.members]
+        for name in unknown:
             with contextlib.suppress(UnknownMember):
                 value = versions.translated(theirs.members[name])
                 if value in ours.members.values() or (ours.sort == "flag" == theirs.sort and value.bit_count() != 1):
@@ -136,8 +139,9 @@ class VersionMatch:
             self.problems.append(
                 f"{place.field} may be sent as {name}, which the receiver's {ours.name} does not have; "
                 "give the receiver that member first"
+                + (f", or keep the name, as in {name} = NEW_NAME" if has_names else "")
             )
-        if not moved:
+        if not (moved or (has_names and unknown)):
             return unchanged
 
         def mapped(value: Any) -> Any:

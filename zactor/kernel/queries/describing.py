@@ -48,8 +48,6 @@ class Encoded(msgspec.Struct, frozen=True, omit_defaults=True):
     body: bytes
     blobs: tuple[bytes, ...]
     layout: Layout | None
-    warnings: tuple[str, ...] = ()
-    """Warnings about the arguments from which a message was made."""
 
 
 class Describe(Message[KindDescription], wire="$describe"):
@@ -71,10 +69,9 @@ class Write(Message[Encoded], wire="$write"):
 
     def answered(self, kind: type[Actor]) -> Encoded:
         """Return the answer for a node of this kind. Raises `UserError`."""
-        warnings: list[str] = []
-        message = built(_message(kind, self.message), self.words, warn=warnings.append)
+        message = built(_message(kind, self.message), self.words)
         body, blobs = enclosed(message)
-        return Encoded(body, blobs, layout_of(type(message)), tuple(warnings))
+        return Encoded(body, blobs, layout_of(type(message)))
 
 
 class Show(Message[ShownAnswer], wire="$show"):

@@ -6,7 +6,6 @@ These functions run wherever the classes are: in the node's process (`describing
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -18,8 +17,6 @@ from zactor.message import Message, Opaque, is_stream, item_type
 from zactor.values import words
 from zactor.values.codec import encoded, packed
 from zactor.values.exact import exact_json
-from zactor.values.given_fields import keep_given_fields
-from zactor.values.rules import has_rules_within
 from zactor.values.secret import BLANK, Secret, holds_secret, is_secret
 from zactor.values.shapes import arms_of, bare
 from zactor.values.text import did_you_mean, join
@@ -157,16 +154,8 @@ def _takes(annotation: object) -> Takes:
     return "text" if str in kinds else "word"
 
 
-def built(
-    message: type[Message[object]],
-    given: tuple[FieldArgument, ...],
-    start: object = None,
-    warn: Callable[[str], None] | None = None,
-) -> Message[object]:
-    """Make a message from arguments; the last for a field wins. `start` has the other fields. Raises `UserError`.
-
-    With `warn`, the errors that `values/converting.py` tolerates are only warnings.
-    """
+def built(message: type[Message[object]], given: tuple[FieldArgument, ...], start: object = None) -> Message[object]:
+    """Make a message from arguments; the last for a field wins. `start` has the other fields. Raises `UserError`."""
     known = _fields(message)
     written: dict[str, object] = {}
     for word in given:
@@ -184,7 +173,7 @@ def built(
                 f"{message.__name__} needs {name!r}, which was not given; its fields are {described(message).listed()}"
             )
     values = {} if start is None else {name: getattr(start, name) for name in known}
-    values |= {name: _convert(value, known[name], message, warn) for name, value in written.items()}
+    values |= {name: _convert(value, known[name], message) for name, value in written.items()}
     for name, value in values.items():
         try:
             encoded(packed(value, known[name].type))
@@ -194,7 +183,6 @@ def built(
         made = message(**values)
     except (ValueError, TypeError) as refusal:
         raise UserError(f"{message.__name__} refuses these values: {refusal}") from None
-    keep_given_fields(made)
     return made
 
 
@@ -233,19 +221,11 @@ def _read(word: FieldArgument, field: msgspec.structs.FieldInfo, message: type[M
         raise UserError(f"{message.__name__}.{field.name}: {text}") from None
 
 
-def _convert(
-    value: object, field: msgspec.structs.FieldInfo, message: type[Message[object]], warn: Callable[[str], None] | None
-) -> object:
+def _convert(value: object, field: msgspec.structs.FieldInfo, message: type[Message[object]]) -> object:
     """Check a value from `--body` or from an argument as strictly as a value from the wire."""
-    tolerated: list[words.WrongValueError] = []
-    is_strict = warn is None or has_rules_within(field.type)  # a field with rules was always checked in full
     try:
-        converted = words.typed(value, field.type, is_code=True, tolerated=None if is_strict else tolerated)
+        return words.typed(value, field.type, is_code=True)
     except words.WrongValueError as problem:
         where = join(message.__name__, field.name, *problem.path)
         text = f"{problem.got}; it has {described(message).listed()}" if problem.got else str(problem)
         raise UserError(f"{where}: {text}") from None
-    if warn is not None:
-        for each in tolerated:
-            warn(f"{join(message.__name__, field.name, *each.path)}: {each.as_warning()}")
-    return converted

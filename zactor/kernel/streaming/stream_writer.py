@@ -37,7 +37,6 @@ from zactor.kernel.streaming.stream_parts import (
 )
 from zactor.kernel.tap import digest_of
 from zactor.values.codec import SCALARS, encoded
-from zactor.values.notes import fitted
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -200,10 +199,7 @@ class StreamWriter:
         body = encoded(item)
         size = len(body)
         if blobs or self._part_bytes + size > PART_BYTES:
-            bulk_size = sum(map(len, blobs))
-            body = fitted(body, ITEM_BYTES_MAX - bulk_size, "an item of a stream")
-            size = len(body)
-            whole = size + bulk_size
+            whole = size + sum(map(len, blobs))
             if whole > ITEM_BYTES_MAX:
                 raise TooLarge(f"an item has {whole} bytes, but the limit is {ITEM_BYTES_MAX}: yield it in pieces")
             self._send_part()

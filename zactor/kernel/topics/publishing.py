@@ -60,7 +60,7 @@ from zactor.topics import (
 from zactor.tracing.current import outgoing
 from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import encoded, packer
-from zactor.values.notes import fitted, own_size
+from zactor.values.notes import own_size
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -244,9 +244,8 @@ def check_topic(publisher: type[Actor], topic: str, kind: type) -> None:
         check_sendable(kind)
 
 
-def _fitted_body(message: Message[object], body: bytes) -> bytes:
-    """Return the body with which a message is published. Raises `TooLarge`."""
-    body = fitted(body, PUBLISHED_BYTES_MAX, message.wire)
+def _checked_body(message: Message[object], body: bytes) -> bytes:
+    """Return the body of a message. Raises `TooLarge` if it is too large to be published."""
     size = len(body)
     if size > PUBLISHED_BYTES_MAX:
         limit = f"at most {PUBLISHED_BYTES_MAX} are published"
@@ -289,11 +288,11 @@ class Publishing:
         value, pieces = (message, ()) if fan.is_plain else take_apart(message)
         body = encoded(value)
         if len(body) > PUBLISHED_BYTES_MAX:
-            body = _fitted_body(message, body)
+            body = _checked_body(message, body)
         if pieces and topic.name in state.kept:  # the kept pieces must not change with the publisher's arrays
             message = detached(message)
             value, pieces = take_apart(message)
-            body = _fitted_body(message, encoded(value))
+            body = _checked_body(message, encoded(value))
         number = kernel.sequence + 1
         kernel.sequence = number
         kernel.unsent += 1  # the books count one message for each receiver instead

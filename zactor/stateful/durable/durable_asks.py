@@ -17,11 +17,10 @@ from zactor.kernel.addresses import NotYet
 from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.versions import read_answer, read_body, read_message
 from zactor.message import BUILT_IN, Message, Opaque
-from zactor.stateful.durable.entries import BODY_SIZE_MAX, Entries, Kept
+from zactor.stateful.durable.entries import Entries, Kept
 from zactor.stateful.durable.kept_conversion import SHAPES_SIGN, Form, KeptType, kept_type, type_of_kept
 from zactor.stateful.durable.stored_errors import classes_of_failure, error_from, stored_error
 from zactor.values.classes import attributes_in, without_imports
-from zactor.values.notes import fitted
 from zactor.values.text import readable
 
 TEXT_LENGTH_MAX = 10_000
@@ -98,8 +97,7 @@ class AskProbe(Message[None], wire=f"{BUILT_IN}AskProbe"):
 def wrapped(message: Message[object]) -> WrappedValue:
     """Encode a message; an `Opaque` is encoded already. Raises TypeError and `TooLarge`."""
     if isinstance(message, Opaque):
-        body = fitted(bytes(message.body), BODY_SIZE_MAX, message.name)
-        return WrappedValue(message.name, body, *(message.layout or ()))
+        return WrappedValue(message.name, bytes(message.body), *(message.layout or ()))
     entries = Entries({})
     return _wrapped_kept(entries, entries.message(message), "message", type(message))
 

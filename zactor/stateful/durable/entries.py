@@ -33,7 +33,6 @@ from zactor.stateful.durable.kept_conversion import (
 )
 from zactor.values.changes import Shapes, decode_shapes, shapes_of
 from zactor.values.codec import PLAIN, check_readable, encoded, packed
-from zactor.values.notes import fitted
 from zactor.values.shapes import byte_fields
 
 CLASS = "c"  # the name of the class, and its version
@@ -259,8 +258,7 @@ class Entries:
 
 def _body_of(what: str, value: object, uncounted_size: int = 0) -> bytes:
     body = encoded(value)
-    size_max = BODY_SIZE_MAX + uncounted_size
-    if len(body) > size_max and len(body := fitted(body, size_max, what)) > size_max:
+    if len(body) > BODY_SIZE_MAX + uncounted_size:
         raise TooLarge(f"{what} has {len(body):,} bytes, and at most {BODY_SIZE_MAX:,} are kept")
     return body
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from zactor.errors import Failure, TooLarge
 from zactor.table import NOTED_SIZE_MAX, ROW_SIZE_MAX
-from zactor.values.notes import fitted, own_size
+from zactor.values.notes import own_size
 from zactor.values.stored import Unkeepable, dumps
 
 VALUE_SIZE_MAX = 900 << 10
@@ -33,7 +33,11 @@ def stored_value(value: Any, what: str, encode: Callable[[object], bytes] = dump
     if len(content) <= VALUE_SIZE_MAX:
         return content
     size = own_size(content)
-    if size > VALUE_SIZE_MAX:
+    size_max = VALUE_SIZE_MAX
+    if size <= size_max:  # the notes must fit into the row, too
+        size = len(content)
+        size_max += NOTED_SIZE_MAX - ROW_SIZE_MAX
+    if size > size_max:
         hint = "store it elsewhere, and pass on where it is"
-        raise TooLarge(f"{what} has {size:,} bytes, and at most {VALUE_SIZE_MAX:,} are stored: {hint}")
-    return fitted(content, NOTED_SIZE_MAX - (ROW_SIZE_MAX - VALUE_SIZE_MAX), what)
+        raise TooLarge(f"{what} has {size:,} bytes, and at most {size_max:,} are stored: {hint}")
+    return content
