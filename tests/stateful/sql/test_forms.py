@@ -1,4 +1,4 @@
-"""The forms of PostgreSQL, MySQL and DuckDB: each is right in SQLite, or gets a warning or an error with the fix."""
+"""The forms of PostgreSQL, MySQL and DuckDB: each is right in SQLite, or gets an error with the fix."""
 
 import random
 import warnings
@@ -187,10 +187,18 @@ def query(virtual):
     return query
 
 
-def test_a_form_that_sqlite_takes_in_another_sense_gets_a_warning_with_the_fix(query):
-    found = {(each, fix): query(each).warnings for fix, forms in WARNED.items() for each in forms}
+def test_a_form_that_sqlite_takes_in_another_sense_fails_with_the_fix(query):
+    found = {}
+    for fix, forms in WARNED.items():
+        for each in forms:
+            try:
+                found[each, fix] = [text for text in query(each).warnings if "NULL" in text or "never true" in text]
+            except UserError as refusal:
+                found[each, fix] = [str(refusal)]
 
     assert {each: texts for (each, fix), texts in found.items() if fix not in " ".join(texts)} == {}
+    with pytest.raises(UserError, match="the result could be wrong"):
+        query("cast(at as date)")
 
 
 def test_a_form_that_sqlite_refuses_has_the_fix_in_its_error(query):
@@ -213,17 +221,18 @@ def test_a_right_form_gets_no_warning(query):
 
 
 @pytest.mark.parametrize("path", ["tags ->> -1", "tags ->> '1'", "stock ->> '7'", "invoice ->> 'to.floor'"])
-def test_a_path_in_which_versions_of_sqlite_differ_is_right_or_gets_a_warning(query, path):
-    rows = query(path)
-
-    assert (rows == [(None,)]) == any("write the path as" in each for each in rows.warnings)
+def test_a_path_in_which_versions_of_sqlite_differ_is_right_or_fails(query, path):
+    try:
+        assert query(path) != [(None,)]
+    except UserError as refusal:
+        assert "write the path as" in str(refusal)  # noqa: PT017
 
 
 def test_a_field_of_any_class_in_a_column_is_right_but_for_a_former_name(virtual):
     filled(virtual, to=[Parcel("1"), Address("2"), Parcel("3"), None])
 
     assert column(virtual, "select count(\"to\" ->> 'floor') from t") == [1]
-    with pytest.warns(QueryWarning, match="zip of Address is now postcode"):
+    with pytest.raises(UserError, match="zip of Address is now postcode"):
         virtual.query("select \"to\" ->> 'zip' from t")
 
 
@@ -234,7 +243,7 @@ def test_the_paths_of_runs_and_of_tables_are_checked(virtual):
     virtual.start("jobs:1", Begin(value=1))
 
     for sql in ("select message ->> 'valeu' from jobs", "select value ->> 'prize' from t_lines"):
-        with pytest.warns(QueryWarning, match="Did you mean"):
+        with pytest.raises(UserError, match="Did you mean"):
             virtual.query(sql)
 
 
@@ -262,7 +271,7 @@ def test_the_checks_take_any_expression(query):
         return rng.choice(forms).format(expression(depth - 1), rng.choice(values)) if depth else rng.choice(values)
 
     answered = 0
-    for _ in range(60):
+    for _ in range(90):
         try:
             answered += len(query(expression(rng.randint(1, 3))))
         except UserError as error:

@@ -1,5 +1,6 @@
 """Queries after a deploy: before, during and after `state upgrade`."""
 
+import contextlib
 import warnings
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from tests.stateful.checks.places import Deployment
 from tests.stateful.sql.records import Put
 from tests.values.samples import module
-from zactor import QueryWarning
+from zactor import QueryWarning, UserError
 from zactor.stateful.entities.messages import RewriteEntities
 
 pytestmark = pytest.mark.costly
@@ -37,13 +38,11 @@ IMPORTS = """import dataclasses, enum, functools
 from tests.stateful.sql.records import Put
 from zactor import Actor, Table, field, on
 """
-OUTDATED = (
-    "2 of 3 entities of t still need a default or an upgrade, so missing values are NULL; run: zactor state upgrade t"
-)
+OUTDATED = "of 3 entities of t still need a default or an upgrade; first run: zactor state upgrade t"
 VERSION = "keyed=True):", "keyed=True, version=2):\n    def upgrade(self, version):\n        {}\n"
 HELPER = "class Box", "def convert(box, *_):\n    box.euros *= 100\n\nclass Box"
 
-CHANGES = {  # the edits, an expression, and its value before and after the upgrade of an entity
+CHANGES = {  # the edits, an expression, and its value before (None: an error) and after an upgrade
     "a new attribute": ([("euros = 2", "euros = 2; self.vat = 19")], "vat", None, 19),
     "a renamed attribute": (
         [("self.euros", "self.price"), (VERSION[0], VERSION[1].format("self.price = self.euros; del self.euros"))],
@@ -79,7 +78,7 @@ CHANGES = {  # the edits, an expression, and its value before and after the upgr
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_an_old_entity_has_the_new_value_or_null_with_a_warning(monkeypatch, change):
+def test_an_old_entity_has_the_new_value_or_fails_the_query(monkeypatch, change):
     def deployed(code):
         return deployment.started({"t": module(IMPORTS + code, "things").Box})
 
@@ -94,29 +93,34 @@ def test_an_old_entity_has_the_new_value_or_null_with_a_warning(monkeypatch, cha
             stage.ask(f"t:{key}", Put(values={}))
     with deployed(code) as stage:
         stage.ask("t:a", Put(values={}))
-        with warnings.catch_warnings(action="ignore", category=QueryWarning):
-            rows = stage.query(sql)
-        name = None if "convert" in code else "box"  # other code than `upgrade` may change anything
-        assert rows == [(after, "box"), (before, name), (before, name)]
-        assert rows.warnings == ([OUTDATED] if before is None else [])
+        if before is None:
+            with pytest.raises(UserError, match=f"2 {OUTDATED}"):
+                stage.query(sql)
+        else:
+            assert stage.query(sql) == [(after, "box")] * 3
+        assert stage.query("select count(*) from t") == [(3,)]
+        if "convert" not in code:  # other code than `upgrade` may change anything
+            assert stage.query("select name from t") == [("box",)] * 3
 
         start = b""
         while start := stage.ask("t#0", RewriteEntities(start=start)).start:
-            with warnings.catch_warnings(action="ignore", category=QueryWarning):
-                assert {value for value, _ in stage.query(sql)} <= {before, after}
+            with contextlib.suppress(UserError):
+                assert stage.query(sql) == [(after, "box")] * 3
         assert stage.query(sql) == [(after, "box")] * 3
 
 
 @pytest.mark.parametrize("line", ["fill(self)", "self.__dict__['vat'] = 19", "if self.key: self.vat = 19"])
-def test_a_default_that_the_bytecode_leaves_open_gets_a_warning_and_an_upgrade(monkeypatch, line):
+def test_a_default_that_the_bytecode_leaves_open_needs_an_upgrade_or_a_word_on_null(monkeypatch, line):
     deployment = Deployment(monkeypatch)
     with deployment.started({"t": module(IMPORTS + CODE, "things").Box}) as stage:
         stage.ask("t:old", Put(values={}))
     code = CODE.replace("euros = 2", f"euros = 2\n        {line}") + "def fill(box): box.vat = 19"
     with deployment.started({"t": module(IMPORTS + code, "things").Box}) as stage:
         stage.ask("t:new", Put(values={}))
-        with pytest.warns(QueryWarning, match="1 of 2 entities of t have not stored vat.*state upgrade t"):
-            assert stage.query("select vat from t order by key") == [(19,), (None,)]
+        with pytest.raises(UserError, match=r"1 of 2 entities of t have not stored vat.*state upgrade t"):
+            stage.query("select sum(vat) from t")
+        with pytest.warns(QueryWarning, match="have not stored vat"):
+            assert stage.query("select sum(coalesce(vat, 19)) from t") == [(38,)]
 
         start = b""
         while start := stage.ask("t#0", RewriteEntities(start=start)).start:
@@ -153,27 +157,27 @@ VAT = "2 of 2 entities of t have not stored vat, which on_start may set"
 TIERS = VAT.replace("vat", "tiers")
 LACKING = "2 of 2 entities of t still need a default"
 
-STARTS = {  # a new line in `on_start`: the topology's settings, an old entity's row, its warning, and the right row
-    "self.vat = 7": ({}, (None, 0), LACKING, (7, 0)),
-    "self.vat = 8": ({"vat": 16}, (None, 0), LACKING, (8, 0)),
-    "self.vat = 19": ({"vat": 16}, (None, 0), LACKING, (19, 0)),
-    "self.vat = 16": ({"vat": 16}, (16, 0), None, (16, 0)),
-    "self.reduce()": ({}, (None, 0), LACKING, (7, 0)),
-    "self.vat = 19; self.tiers = []": ({}, (19, 0), None, (19, 0)),
-    "self.gross = 100 + self.vat": ({}, (19, 0), None, (19, 0)),
-    "self.vat += 1": ({}, (None, 0), LACKING, (20, 0)),
-    "self.vat = 7 if self.key else 16": ({"vat": 16}, (16, 0), VAT, (7, 0)),
-    "if self.key: self.vat = 7": ({}, (19, 0), VAT, (7, 0)),
-    "self.vat = max(self.vat, 1)": ({"vat": 16}, (16, 0), VAT, (16, 0)),
-    "fill(self)": ({}, (19, 0), VAT, (7, 0)),
-    "self.tiers.append(1)": ({}, (19, 0), TIERS, (19, 1)),
-    "self.tiers = []; self.tiers.append(1)": ({}, (19, 0), TIERS, (19, 1)),
+STARTS = {  # a new line in `on_start`: the topology's settings, the error for old entities, and the right row
+    "self.vat = 7": ({}, LACKING, (7, 0)),
+    "self.vat = 8": ({"vat": 16}, LACKING, (8, 0)),
+    "self.vat = 19": ({"vat": 16}, LACKING, (19, 0)),
+    "self.vat = 16": ({"vat": 16}, None, (16, 0)),
+    "self.reduce()": ({}, LACKING, (7, 0)),
+    "self.vat = 19; self.tiers = []": ({}, None, (19, 0)),
+    "self.gross = 100 + self.vat": ({}, None, (19, 0)),
+    "self.vat += 1": ({}, LACKING, (20, 0)),
+    "self.vat = 7 if self.key else 16": ({"vat": 16}, VAT, (7, 0)),
+    "if self.key: self.vat = 7": ({}, VAT, (7, 0)),
+    "self.vat = max(self.vat, 1)": ({"vat": 16}, VAT, (16, 0)),
+    "fill(self)": ({}, VAT, (7, 0)),
+    "self.tiers.append(1)": ({}, TIERS, (19, 1)),
+    "self.tiers = []; self.tiers.append(1)": ({}, TIERS, (19, 1)),
 }
 
 
 @pytest.mark.parametrize("line", STARTS)
-def test_a_setting_that_a_new_start_changes_gets_a_warning_and_an_upgrade(monkeypatch, line):
-    settings, before, warning, after = STARTS[line]
+def test_a_setting_that_a_new_start_changes_fails_the_query_until_an_upgrade(monkeypatch, line):
+    settings, error, after = STARTS[line]
     deployment = Deployment(monkeypatch)
     code = f"{IMPORTS}from zactor import Message{WITH_SETTINGS}"
     with deployment.started({"t": module(code, "things").Box}, **settings) as stage:
@@ -183,12 +187,12 @@ def test_a_setting_that_a_new_start_changes_gets_a_warning_and_an_upgrade(monkey
     sql = "select vat, json_array_length(tiers) from t"
     with deployment.started({"t": new.Box}, **settings) as stage, warnings.catch_warnings():
         warnings.simplefilter("ignore", QueryWarning)
-        rows = stage.query(sql)
-        assert rows == [before] * 2
-        assert any(each.startswith(warning) for each in rows.warnings) if warning else not rows.warnings
+        with pytest.raises(UserError, match=error) if error else contextlib.nullcontext():
+            assert stage.query(sql) == [after] * 2
 
         start = b""
         while start := stage.ask("t#0", RewriteEntities(start=start)).start:
             pass
-        assert stage.query(sql) == [after] * 2
+        said = "select coalesce(vat, 16), json_array_length(coalesce(tiers, '[]')) from t"  # a start may store neither
+        assert stage.query(said if "max" in line or "fill" in line else sql) == [after] * 2
         assert tuple(stage.ask("t:a", new.Look())) == after

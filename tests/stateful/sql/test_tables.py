@@ -122,10 +122,10 @@ def test_a_damaged_block_or_entity_fails_the_query_by_name(virtual, monkeypatch)
         virtual.query("select count(*) from t")
 
 
-def test_an_attribute_that_is_not_always_a_table_gets_a_warning(virtual):
+def test_an_attribute_that_is_not_always_a_table_fails_the_query(virtual):
     filled(virtual, lines=[{"tea": 1}])
 
-    with pytest.warns(QueryWarning, match="lines is a Table in only some entities of t"):
+    with pytest.raises(UserError, match="lines is a Table in only some entities of t"):
         virtual.query("select count(*) from t_lines")
 
 

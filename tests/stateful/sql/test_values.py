@@ -138,7 +138,9 @@ def test_nan_is_null_with_a_warning(virtual):
     filled(virtual, a=[float("nan"), D("NaN"), float("inf")])
 
     with pytest.warns(QueryWarning, match="a of t has NaN"):
-        assert column(virtual, "select a from t order by key") == [None, None, float("inf")]
+        assert [a for _, a in virtual.query("select * from t order by key")] == [None, None, float("inf")]
+    with pytest.raises(UserError, match="a of t has NaN"):
+        virtual.query("select sum(a) from t")
 
 
 def mixed(stage):
@@ -146,7 +148,7 @@ def mixed(stage):
     filled(stage, at=[at], n=[5], ok=[True], word=["7"], j=[{"price": D("0.10"), "zip": "12", "at": at}])
 
 
-def test_a_comparison_of_two_types_gets_a_warning(virtual):
+def test_a_comparison_of_two_types_fails(virtual):
     mixed(virtual)
     doubtful = {
         "wall_ns": ("at > unixepoch('now') - 60", "n > datetime('now')", "j ->> 'at' > :n", "t.n < :at"),
@@ -158,7 +160,7 @@ def test_a_comparison_of_two_types_gets_a_warning(virtual):
     }
     for hint, conditions in doubtful.items():
         for condition in conditions:
-            with pytest.warns(QueryWarning, match=hint):
+            with pytest.raises(UserError, match=hint):
                 virtual.query(f"select 2 * n as twice from t where {condition}", {"n": 1, "at": date(2026, 1, 1)})
 
 

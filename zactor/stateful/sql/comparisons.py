@@ -2,7 +2,7 @@
 
 To SQLite each number is less than each text, and a time is a text. So `placed > unixepoch()` is true for all rows, and
 `ended - started` subtracts the years. The scan has shown which values each column has, and that gives the types of
-simple expressions. An expression of an unknown or mixed type gets no warning. Nothing here changes a result.
+simple expressions. An expression of an unknown or mixed type passes. A finding refuses the query.
 """
 
 from __future__ import annotations

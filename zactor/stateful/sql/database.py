@@ -17,7 +17,7 @@ import sqlite3
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from decimal import Decimal
 
 from zactor.errors import DiskFull, Refused, TooLarge, UserError
@@ -162,15 +162,33 @@ class QueryDatabase:
         return None
 
     def run(self, size_max: int) -> None:
-        """Run the statement, and keep its rows and warnings. Raises `TooLarge` if the rows exceed `size_max` bytes."""
+        """Run the statement, and keep its rows and warnings.
+
+        Raises `TooLarge` if the rows exceed `size_max` bytes, and `UserError` for a result that could be wrong.
+        """
         ((size,),) = self._database.execute("select page_count * page_size from pragma_page_count, pragma_page_size")
         self.temporary_size_max = TEMPORARY_SIZE_MAX + 2 * size  # the database has each table twice
         if any(name.startswith(("json_group_", "jsonb_group_")) for name in self.statement.names):
             self.memory_size_max = VALUES_SIZE_MAX  # SQLite checks the size of `json_group_array` only at its end
+        self._refuse(text for table in self.tables.values() for text in table.refusals(self.statement))
         self._run_passes(size_max)
         self.temporary_size_max = math.inf
         self.memory_size_max = math.inf  # the rows have a bound of their own
-        self.warnings = self._doubts()
+        self._refuse(self._mistakes())
+        self.warnings = list(dict.fromkeys(self._notes()))
+
+    def _notes(self) -> Iterator[str]:
+        """Yield what the reader of a right result should know."""
+        statement = self.statement
+        yield from (text for table in self.tables.values() for text in table.warnings())
+        yield from itertools.islice(null_warnings(statement), WARNINGS_SHOWN)
+        makes_json = any(name.startswith("json_") and name != "json_extract" for name in statement.names)
+        if self._stand_ins.has_long and (statement.has_arithmetic() or makes_json):
+            yield "some numbers have more than 15 digits; only comparisons, sum, min and max keep all of them"
+
+    def _refuse(self, reasons: Iterable[str]) -> None:
+        if text := "\n".join(dict.fromkeys(reasons)):
+            raise UserError(f"the result could be wrong: {text}")
 
     def _run_passes(self, size_max: int) -> None:
         """Run the statement, and repeat the run until all long numbers have stand-ins and all limbs are known."""
@@ -225,19 +243,15 @@ class QueryDatabase:
             row = marshal.loads(self._result.read(int.from_bytes(self._result.read(8))))  # noqa: S302 - our own file
             yield tuple([restore(value) for restore, value in zip(restorers, row, strict=True)])
 
-    def _doubts(self) -> list[str]:
-        """Return the warnings about the result, from the tables and from all checks of the statement."""
-        found = [text for table in self.tables.values() for text in table.warnings()]
+    def _mistakes(self) -> list[str]:
+        """Return the parts of the statement to which SQLite has given another meaning than a reader expects."""
+        found: list[str] = []
         statement = self.statement
         has_long = self._stand_ins.has_long
-        makes_json = any(name.startswith("json_") and name != "json_extract" for name in statement.names)
-        if has_long and (statement.has_arithmetic() or makes_json):
-            found.append("some numbers have more than 15 digits; only comparisons, sum, min and max keep all of them")
         check = ComparisonCheck(statement, self._sources, self._parameters)
         paths = PathCheck(statement, self.tables.values(), self._parameters, self._helper)
         for warnings in (
             check.warnings,
-            null_warnings(statement),
             paths.warnings(),
             warnings_for(statement.tokens),
             self._times.warnings.values(),
@@ -247,7 +261,7 @@ class QueryDatabase:
             is_number = has_long and NUMBER.fullmatch(text)
             if is_number and (short_float(Decimal(text)) is None or not self._stand_ins.are_floats()):
                 found.append(f"the text {text!r:.60} does not compare exactly with numbers; for that, drop the quotes")
-        return list(dict.fromkeys(found))
+        return found
 
     def _parameter(self, number: int, value: object) -> SqlValue:
         column = SqlColumn()

@@ -1,7 +1,7 @@
 """Recognizes the syntax of PostgreSQL, MySQL and DuckDB in a statement, and suggests SQLite's syntax. Pure.
 
 Nothing is translated. If SQLite refuses a form, `fix_for` adds a hint to the error. If SQLite accepts a form with
-another meaning, the user gets a warning: from this module, or from `comparisons.py` if the meaning depends on the types
+another meaning, the query is refused: by this module, or by `comparisons.py` if the meaning depends on the types
 of values.
 """
 

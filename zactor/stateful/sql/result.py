@@ -17,7 +17,7 @@ class QueryResult(list[tuple[Any, ...]]):
     columns: list[str]
     """The names of the columns."""
     warnings: list[str]
-    """The reasons why these rows may be misleading, such as entities that need `zactor state upgrade`."""
+    """Notes on these rows, such as a NULL that stands for a setting. A result that could be wrong is an error."""
 
     def __init__(
         self, rows: Iterable[tuple[Any, ...]] = (), columns: Iterable[str] = (), warnings: Iterable[str] = ()

@@ -30,7 +30,7 @@ from zactor.values.secret import BLANK, Secret, texts_of_secrets
 from zactor.values.stored import dumps, loads
 
 _FROM_THE_HISTORY = ("line", "waits_for", "updated", "message", "result", "error")
-_OF_TROUBLE = ("attempt", "last_error", "next_attempt", "is_cancelled")
+OF_TROUBLE = ("attempt", "last_error", "next_attempt", "is_cancelled")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -54,7 +54,7 @@ class WorkflowColumns:
             "message",
             "result",
             "error",
-            *_OF_TROUBLE,
+            *OF_TROUBLE,
         )
     )
 

@@ -135,6 +135,17 @@ class SqlStatement:
         names |= {re.sub(r"_\d+$", "", name) for name in names}  # see `LoadedTable.named_columns`
         return tuple(sorted(names))
 
+    def relies_on(self, name: str) -> bool:
+        """Return whether the statement names a column or a field, and does not say itself what a NULL there means."""
+        tokens = self.tokens
+        places = [
+            index for index, token in enumerate(tokens) if name.lower() in re.split(r"\W+", token.content.lower())
+        ]
+        calls = [index for index, token in enumerate(tokens) if token.keyword in ("coalesce", "ifnull")]
+        is_replaced = any(call < place < behind(tokens, call + 1) for call in calls for place in places)
+        is_tested = any(token_at(tokens, place + 1).keyword == "is" for place in places)
+        return bool(places) and not (is_replaced or is_tested)
+
     def has_arithmetic(self) -> bool:
         """Return whether the statement may compute with numbers in other ways than by `sum`, `min` and `max`.
 

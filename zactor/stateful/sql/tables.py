@@ -6,6 +6,7 @@ Columns and their types are known only after the last page. So the rows first go
 
 from __future__ import annotations
 
+import itertools
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
@@ -16,7 +17,7 @@ from zactor.message import UNDECODABLE
 from zactor.stateful.sql.cells import SqlColumn
 from zactor.stateful.sql.numbers import SqlValue
 from zactor.stateful.sql.scans.messages import ClassOutline, EntityForm, ScannedEntity, ScanPage, ScanState
-from zactor.stateful.sql.statement import quoted
+from zactor.stateful.sql.statement import SqlStatement, quoted
 from zactor.stateful.sql.unpacking import DeclaredClass, StoredValues
 from zactor.values.codec import decode_any
 
@@ -31,7 +32,6 @@ class _Plan(NamedTuple):
     values: StoredValues
     cells: list[tuple[int, SqlColumn]]  # the place in a row, and the column, of each sent value
     blank_row: list[SqlValue]
-    unknown: set[str]  # the attributes that a due `upgrade` may change
     is_outdated: bool
 
 
@@ -138,39 +138,52 @@ class LoadedTable:
         sizes = (f"select max(length(cast({each} as blob))) from {self._loaded}" for each in cells)
         return sum(self._database.execute(sql).fetchone()[0] or 0 for sql in sizes)
 
-    def warnings(self) -> Iterator[str]:
-        """Yield the warnings about the loaded values."""
+    def refusals(self, statement: SqlStatement) -> Iterator[str]:
+        """Yield the reasons why a statement would take a value that nobody knows for NULL, or for another value."""
         node = self.node
         if self._outdated and self.columns:
             what = f"{self._outdated:,} of {self._count:,} entities of {node} still need a default or an upgrade"
-            if self._settings is None:
-                yield f"{what}, and are shown as stored; before the next save, run: zactor state upgrade {node}"
-            else:
-                yield f"{what}, so missing values are NULL; run: zactor state upgrade {node}"
-        for name, count in sorted(self._doubtful.items()):
-            what = f"{count:,} of {self._count:,} entities of {node} have not stored {name}, which on_start may set"
-            yield f"{what}; if that code is newer than these entities, run: zactor state upgrade {node}"
+            when = "before the next backup, " if self._settings is None else "first "
+            yield f"{what}; {when}run: zactor state upgrade {node}"
         for name in self.tables.keys() & self.attributes.keys() & {self.request.table, *self.columns}:
-            yield f"{name} is a Table in only some entities of {node}; for the other entities, read the column {name}"
-        for field in sorted(self._unknown_fields):
-            yield f"{field} is NULL in the values of {node} that were stored before that field was added"
+            yield f"{name} is a Table in only some entities of {node}; give all of them one form, by an `upgrade`"
+        for name, text in self._nulls():
+            if statement.relies_on(name):
+                yield f"{text}; or say what NULL means there: coalesce({name}, ...)"
+
+    def warnings(self) -> Iterator[str]:
+        """Yield the warnings about the loaded values."""
+        yield from (text for _, text in self._nulls())
         for name, attribute in self.named_columns().items():
-            column = self.columns.get(attribute)
-            if column is None:
-                continue
-            if name != attribute:
+            if name != attribute and attribute in self.columns:
                 yield (
-                    f"the attribute {attribute} of {node} is the column {name}, since its own name is already taken "
-                    "in SQL"
+                    f"the attribute {attribute} of {self.node} is the column {name}, since its own name is already "
+                    "taken in SQL"
                 )
+
+    def _nulls(self) -> Iterator[tuple[str, str]]:
+        """Yield each column or field in which a NULL may stand for a value, with a text that says so."""
+        node = self.node
+        names = {attribute: name for name, attribute in self.named_columns().items()}
+        for attribute, count in sorted(self._doubtful.items()):
+            what = (
+                f"{count:,} of {self._count:,} entities of {node} have not stored {attribute}, which on_start may set"
+            )
+            fix = f"if that code is newer than these entities, run: zactor state upgrade {node}"
+            yield names.get(attribute, attribute), f"{what}; {fix}"
+        for field in sorted(self._unknown_fields):
+            text = f"{field} is NULL in the values of {node} that were stored before that field was added"
+            yield field.rpartition(".")[2], text
+        for name, column in self.read_columns().items():
+            attribute = self.named_columns()[name]
             if "nan" in column.sorts or (column.inner is not None and "nan" in column.inner.sorts):
-                yield f"{name} of {node} has NaN, which is NULL in SQL"
+                yield name, f"{name} of {node} has NaN, which is NULL in SQL"
             missing = 0 if self.request.table else self._count - self._stored[attribute]
             what = f"{missing:,} of {self._count:,} entities of {node} have not stored {attribute}, and have NULL there"
             if missing and self._settings is None:
-                yield f"{what}: a backup has no settings; to store new defaults, run: zactor state upgrade {node}"
+                yield name, f"{what}: a backup has no settings; to store new defaults, run: zactor state upgrade {node}"
             elif missing and attribute in (self._settings or ()) and not self._may_differ(attribute):
-                yield f"{what}: these entities use the value of the node's setting"
+                yield name, f"{what}: these entities use the value of the node's setting"
 
     def _may_differ(self, setting: str) -> bool:
         """Return whether a start may give some entities a value that differs from the setting."""
@@ -192,18 +205,16 @@ class LoadedTable:
         values = StoredValues(form, self._unknown_fields, self.classes)
         missing = self._missing_in(form)
         needs_upgrade = outline.has_upgrade and form.version < outline.version
-        is_outdated = needs_upgrade or not missing.isdisjoint(outline.started)
-        unknown: set[str] = set()
-        if needs_upgrade and not outline.is_of_save:
-            unknown = self._read_attributes().difference(outline.kept_by_upgrade)
+        may_change = needs_upgrade and not self._read_attributes().issubset(outline.kept_by_upgrade)
+        is_outdated = may_change or not missing.isdisjoint(outline.started)
         blank_row: list[SqlValue] = [None] * (1 + len(self.columns))
         if self.request.table:
-            return _Plan(form, values, [], blank_row, unknown, is_outdated)
+            return _Plan(form, values, [], blank_row, is_outdated)
         places = {name: place for place, name in enumerate(self.columns, 1)}
-        for name in missing.intersection(outline.unchanged) - unknown:
+        for name in itertools.filterfalse(outline.may_start, missing.intersection(outline.unchanged)):
             blank_row[places[name]] = self.columns[name].cell(values.read(decode_any(outline.unchanged[name])))
         cells = [(places[name], self.columns[name]) for name in form.sent]
-        return _Plan(form, values, cells, blank_row, unknown, is_outdated)
+        return _Plan(form, values, cells, blank_row, is_outdated)
 
     def _rows(self, page: ScanPage, plans: list[_Plan]) -> Iterator[list[SqlValue]]:
         for entity in page.entities:
@@ -211,7 +222,7 @@ class LoadedTable:
             plan.values.rows = entity.rows or {}
             plan.values.is_outdated = plan.is_outdated  # `read` may set this while the row is made
             try:
-                if self.request.table in plan.unknown:
+                if plan.is_outdated:  # the statement is refused, unless it reads only the keys
                     yield [entity.key, *plan.blank_row[1:]]
                 elif self.request.table:
                     yield from self._table_rows(entity, plan)
@@ -234,8 +245,6 @@ def _row(entity: ScannedEntity, plan: _Plan) -> list[SqlValue]:
     row = plan.blank_row.copy()
     row[0] = entity.key
     stored = decode_any(entity.values)
-    if plan.unknown:
-        stored = [None if name in plan.unknown else value for name, value in zip(plan.form.sent, stored, strict=True)]
     for (place, column), value in zip(plan.cells, stored, strict=True):
         row[place] = column.cell(plan.values.read(value) if value.__class__ is list else value)
     return row
