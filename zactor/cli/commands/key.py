@@ -15,6 +15,7 @@ import typer
 
 from zactor.cli.commands.topology import stopped_topology
 from zactor.cli.common import (
+    FAILED,
     STANDARD,
     JsonOption,
     confirm,
@@ -201,12 +202,18 @@ def list_(as_json: JsonOption = False, flags: TopologyFlags = ONLY) -> None:
 
 @app.command()
 def revoke(name: NameArgument, flags: TopologyFlags = ONLY) -> None:
-    """Revoke a key or a token: its connections and streams end at once."""
+    """Revoke a key or a token: its connections and streams end at once.
+
+    The exit code is 1 if a host or a pod has missed the revocation. It learns of it when it answers again.
+    """
     place = _find(*flags)
     place.change(RevokeRequest(name))
-    typer.echo(f"{name}: revoked")
-    for host, because in (place.book.away if place.book is not None else {}).items():
+    away = place.book.away if place.book is not None else {}
+    typer.echo(f"{name}: revoked on the other hosts" if away else f"{name}: revoked")
+    for host, because in away.items():
         say(f"host {host} does not answer ({because}): {name} stays valid there until the host answers again")
+    if away:
+        raise typer.Exit(FAILED)
 
 
 @app.command()
