@@ -42,7 +42,7 @@ class Table(MutableMapping[K, V]):
     stored. A row (a key with its value) may have at most 1 MiB, and cannot contain another table.
 
     You may modify a value in place, as the example does, but each handler call must get the value from the table again.
-    If you keep a reference to the value and modify it in a later handler call, the change is not stored.
+    A handler fails if it leaves a mutable value of a row in an attribute, too. Keep the row's key there, or a copy.
 
     Example:
         class Shop(Actor, durable=True):
@@ -131,6 +131,11 @@ def table_by_keys(rows: dict[Any, Row]) -> Table[Any, Any]:
 def is_touched(table: Table[Any, Any]) -> bool:
     """Return whether a row of a table may have changed since the table was last committed by `settle`."""
     return bool(table._open or table._before)
+
+
+def open_values(table: Table[Any, V]) -> Iterator[tuple[V, bool]]:
+    """Yield each value that was taken or set since `settle`, and whether its row was stored before."""
+    return ((value, bool(table._rows[key][1])) for key, value in table._open.items())
 
 
 def changed_rows(table: Table[K, Any], dumps: Callable[[Any], bytes] = dumps) -> dict[K, Row]:

@@ -401,8 +401,11 @@ class Recordings(Protocol):
     def begin_anew(self) -> list[str]:
         """Remove the recording of this process, and go on in a new file. Return a text for each failure."""
 
-    def remove_all(self, node: str) -> list[str]:
-        """Remove a node's other recordings on this host. Return a text for each failure. Any thread may call this."""
+    def remove_all(self) -> list[str]:
+        """Remove all closed recordings on this host. Return a text for each failure. Any thread may call this."""
+
+    def processes(self) -> tuple[list[str], list[str]]:
+        """Return the processes that run, and the hosts on which none does."""
 
     def states_aside(self, node: str) -> list[str]:
         """Describe the older states of a node that a launcher has put aside on this host, in any thread."""

@@ -27,7 +27,7 @@ from zactor.stateful.entities.rows import OWN, Row, entities_around, owner_of
 from zactor.stateful.entities.shard_files import SHARD_FILES
 from zactor.stateful.entities.store import DamagedRows
 
-from .blocks import RowBlock
+from .blocks import RowBlock, describe_damage, read_index
 from .copyfolder import COPY, WITHOUT_COPY, CopyMemory
 from .first_rows import folder_of, write_first_rows
 from .notes import read_note
@@ -74,7 +74,23 @@ def damage_in(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterat
             yield found
 
 
+def damaged_entities(name: str, descriptor: int) -> str:
+    """Describe a damaged block of entities in an open snapshot, or return "". Raises `Corrupt` for other damage."""
+
+    async def read(offset: int, size: int) -> bytes:
+        return os.pread(descriptor, size, offset)
+
+    found = ""
+    for block in run_at_once(read_index(name, os.fstat(descriptor).st_size, read)).blocks:
+        if not any(block.is_in(os.pread(descriptor, block.size, offset)) for offset in block.offsets):
+            found = describe_damage(name, block)
+            if block.is_vital:
+                raise Corrupt(found)
+    return found
+
+
 class _OfflineFiles:
+    damaged_entities = staticmethod(damaged_entities)
     read_rows = staticmethod(read_rows)
     read_own_rows = staticmethod(read_own_rows)
     damage_in = staticmethod(damage_in)

@@ -23,7 +23,7 @@ class Installation:
     def zactor(self, line, code=None, *, fails=False):
         """Run a command of the installed zactor, or of `code`. Return how it ended."""
         done = self.place.shell(f"PYTHONPATH={code or self._link} {sys.executable} -P -m zactor.cli.main {line}")
-        assert bool(done.code) == fails, done.err
+        assert bool(done.code) == fails, done.err + done.out
         return done
 
     def __enter__(self):

@@ -13,7 +13,7 @@ from zactor.cli.deploys import deploying, partial, plan, returning
 from zactor.cli.deploys.deploying import Deploy
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.wanted import WantedRelease, of_store
-from zactor.errors import Refused, UserError
+from zactor.errors import Refused
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.changes import NodeChange, differences
 from zactor.launchers.control import ChangePlan
@@ -150,11 +150,6 @@ def test_a_return_loses_only_the_fields_that_are_named(played: Played, capsys) -
 def test_accepted_says_that_it_loads_the_files_if_nothing_was_accepted(tmp_path: Path, capsys) -> None:
     assert of_store(Home(tmp_path, "t"), (), goes_back=False) is None
     assert "so your present files are loaded" in capsys.readouterr().err
-
-
-def test_new_code_cannot_drop_a_field_by_the_flag(played: Played) -> None:
-    with pytest.raises(UserError, match="--drop-field is only for a rollback"):
-        played.deploy(None, "Paid.currency")
 
 
 def test_a_plain_up_and_a_restart_give_new_code_only_to_a_process_that_can_take_it_whole() -> None:

@@ -254,13 +254,10 @@ def test_the_consents_of_a_save_count_at_the_first_start_unless_the_field_is_bac
     assert consents_of(history.forward(dropping("a"))) == history.store.consents() == {"a": ("Ticket.row",)}
 
 
-def test_a_field_can_be_dropped_without_a_return_only_on_a_disk_without_releases(history: History) -> None:
+def test_a_dropped_field_counts_as_a_return_only_on_a_disk_without_releases(history: History) -> None:
     wanted = WantedRelease(dropping("a"), present=PresentCode())
     history.add(dropping("a"), FAILED)
     assert [is_return(history.store, wanted, fields) for fields in ([], ["Ticket.row"])] == [False, True]
 
     history.add(dropping("a"))
-    for flag in ("--accepted", "--back"):
-        with pytest.raises(UserError, match=f"add {flag}"):
-            is_return(history.store, wanted, ["Ticket.row"])
-        history.add(dropping("a b"))
+    assert not is_return(history.store, wanted, ["Ticket.row"])

@@ -98,7 +98,7 @@ class Commands(Played):
         self.tried.append((sorted(names), sorted(answering)))
         return self.verdict
 
-    def with_unfinished_steps(self, *_given: Any) -> list[str]:
+    def tried_at_a_start(self, *_given: Any) -> list[str]:
         return []
 
     def undelivered(self, _home: Home, lost: Any, _timeout_s: float) -> dict[str, str]:

@@ -94,7 +94,7 @@ def test_a_field_is_dropped_only_with_a_flag_that_can_return_and_by_its_whole_na
     flags = NO_FLAGS | {flag: True}
     is_allowed = flag in ("back", "accepted", "code")
 
-    with contextlib.nullcontext() if is_allowed else pytest.raises(UserError, match="is only for a rollback"):
+    with contextlib.nullcontext() if is_allowed else pytest.raises(UserError, match="cannot be combined"):
         check_flags(**flags, dropped=["Paid.tax"])
     for field in ("tax", "Paid.", "shop.Paid.tax"):
         with pytest.raises(UserError, match="--drop-field"):
@@ -210,7 +210,7 @@ class Checks:
         self.asked.append(names)
         return self.verdict
 
-    def check_stored(self, *_given: Any, may_erase: bool) -> None:
+    def check_stored(self, *_given: Any, may_erase: bool, is_accepted: bool) -> None:
         self.asked.append(f"new code, {may_erase=}")
 
 

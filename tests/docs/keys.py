@@ -30,10 +30,6 @@ KEYS: dict[str, dict[str, Key]] = {
             "`source` names a node of the kind `ntp.server`, from which all processes get the "
             "[time](../../../../nodes/ntp/README.md). `step_max` limits how far their clocks may jump.",
         ),
-        "list_purges": Key(
-            "list_purges: true",
-            "At the top of the file: keep a list of purges, which [`restore` repeats](restoring.md#keep-purges).",
-        ),
         "peer_timeout": Key("peer_timeout: 2s", "A process that is silent for this time counts as lost. 100ms to 1h."),
         "liveness_timeout": Key(
             "liveness_timeout: 10m",
@@ -292,7 +288,6 @@ DURABLE_KEYS = (
     ("nodes", "repair_after"),
     ("nodes", "hung_after"),
     ("nodes", "erase_within"),
-    ("topology", "list_purges"),
     ("sim", "sharding"),
 )
 """The keys that only durable applications have, each after its mapping. Their table is in the second book."""

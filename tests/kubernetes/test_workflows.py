@@ -52,6 +52,14 @@ class Trip(Workflow):
 """
 
 
+BANK = """\
+from zactor import Actor
+class Account(Actor, durable=True, keyed=True):
+    def on_start(self) -> None:
+        self.balance = 0
+"""
+
+
 def test_an_export_refuses_code_that_would_strand_or_erase_runs_of_the_cluster(tmp_path, monkeypatch):
     project = Project(tmp_path, monkeypatch)
     project.put("flow_kind.py", FLOW)
@@ -91,4 +99,13 @@ def test_an_export_refuses_code_that_would_strand_or_erase_runs_of_the_cluster(t
         code, said = export(*flags)
         assert (code, "the lower retention of trips, 7d, erases 2 ended runs at once" in said) == (wanted, True), said
     answers.clear()
-    assert "has not checked the code against them: the launcher is not ready" in export()[1]
+    code, said = export()
+    assert (code, "the launcher is not ready" in said) == (2, True)
+    assert export("--adopt-state", "trips")[0] == 0
+    answers[:] = [json.dumps({"table": "trips", "columns": ["key", "total"]})]
+    assert "trips becomes a workflow" in export()[1]
+    project.put("bank_kind.py", BANK)
+    project.put("t.yaml", TOPOLOGY.replace("trips.py:Trip", "bank_kind.py:Account"))
+    assert "no longer uses the stored self.total" in export()[1]
+    answers[:] = [json.dumps({"table": "trips", "columns": ["key", "total", "balance"]})]
+    assert "no longer uses" not in export()[1]

@@ -9,7 +9,6 @@ import pytest
 
 from tests.launchers.story import instance, topology
 from zactor.errors import UserError
-from zactor.kernel.addresses import Sharding
 from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
 from zactor.message import CLIENT_NUMBER
 from zactor.topology.model import Host, Instance, NodeSpec, Process, Restart, Topology
@@ -204,9 +203,3 @@ def test_a_link_follows_only_if_the_code_that_runs_lets_it() -> None:
     ]
     assert said(linked("b/0"), linked("b/1", follows=("to",))) == ["~ a: links.to b/0 -> b/1"]
     assert said(linked("b/0"), linked("b/0", follows=("to",))) == ["~ a: its process loads the new code of a"]
-
-
-def test_a_node_restarts_to_begin_its_list_of_purges() -> None:
-    before, after = (topology(changed(sharding=Sharding(lists_purges=is_on))) for is_on in (False, True))
-
-    assert said(before, after) == ["~ a: list_purges false -> true"]

@@ -102,7 +102,7 @@ def sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimpleNamespace]:
         ("", "unknown"),
     ],
 )
-def test_sftp_writes_a_private_file_and_only_to_the_known_server(sshd, tmp_path, monkeypatch, capsys, known, outcome):
+def test_sftp_writes_a_private_file_and_only_to_the_known_server(sshd, tmp_path, monkeypatch, known, outcome):
     from zactor.launchers.backup import sftp
 
     name = f"[127.0.0.1]:{sshd.port}"
@@ -114,14 +114,13 @@ def test_sftp_writes_a_private_file_and_only_to_the_known_server(sshd, tmp_path,
     file = tmp_path / "new" / "folder" / "monday.tar"
     url = f"sftp://{getpass.getuser()}@127.0.0.1:{sshd.port}{file}"
 
-    if outcome == "changed":
+    if outcome != "known":
         for use in (partial(save, tmp_path), fetched):
-            with pytest.raises(Refused, match="is not the one in known_hosts"):
+            with pytest.raises(Refused, match="is not the one in" if outcome == "changed" else "has no host key"):
                 use(url)
         assert not (tmp_path / "new").exists()
         return
     save(tmp_path, url)
 
-    assert ("known_hosts has no host key" in capsys.readouterr().err) == (outcome == "unknown")
     assert [each.stat().st_mode & 0o777 for each in (file, file.parent)] == [0o600, 0o700]
     assert fetched(url) == CONTENT

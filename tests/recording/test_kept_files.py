@@ -113,9 +113,9 @@ def test_a_purge_removes_unreadable_recordings_but_none_that_a_process_writes(tm
     (run / "unbegun.1.rec").write_bytes(bytes(100))
     assert [is_being_written(run / f"shop.0.{incarnation}.rec") for incarnation in (1, 2)] == [False, True]
 
-    failures = remove_recordings(tmp_path, "shop", {"shop/0": "shop/0"})
+    failures = remove_recordings(tmp_path)
     for sink in sinks:
         sink.close()
 
     assert failures == []
-    assert {path.name for path in run.iterdir()} == {"shop.0.2.rec", "unknown.2.rec", "unbegun.1.rec"}
+    assert {path.name for path in run.iterdir()} == {"shop.0.2.rec", "unknown.2.rec"}

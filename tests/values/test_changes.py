@@ -16,7 +16,7 @@ from tests.stateful.durable.harness import Ground
 from tests.values.samples import module
 from zactor import Refused
 from zactor.stateful.durable.export import read_copy, write_copy
-from zactor.values import changes, stored
+from zactor.values import changes, droppable_fields, stored
 
 pytestmark = pytest.mark.platform
 
@@ -181,12 +181,17 @@ def test_an_upgrade_reads_the_old_fields_and_has_to_set_the_new_ones(sort: str) 
     )
 
 
-def test_an_upgrade_that_drops_a_field_says_so() -> None:
+@pytest.mark.parametrize("way", ["del", "flag"])
+def test_an_upgrade_drops_a_field_only_if_the_user_says_so(monkeypatch: pytest.MonkeyPatch, way: str) -> None:
     shop = Shop(order("dataclass", "cents: int", "note: str"))
     shop.ask("self.rows[1] = Order(cents=5, note='a');")
+    renamed = order("dataclass", "cents: int", "remark: str = ''")
 
-    assert not shop.change(order("dataclass", "cents: int"), "pass")
-    assert [each[-1]["fields"] for each in shop.logged if each[2] == "stored_fields_dropped"] == [["Order.note"]]
+    assert 'remark = field(was="note"' in shop.change(renamed, "pass")
+    assert shop.ask("self.rows[1].note") == "a"
+
+    monkeypatch.setattr(droppable_fields, "accepted", {"Order.note"} if way == "flag" else set())
+    assert not shop.change(renamed, "pass" if way == "flag" else "del self.rows[1].note")
     assert b"note" not in write_copy(shop.ground.cell("a").durable.entries)
 
 

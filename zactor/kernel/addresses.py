@@ -50,7 +50,6 @@ class Sharding(msgspec.Struct, frozen=True, omit_defaults=True):
     `active`: the most entities in the memory of a process. `zone`: the zone of this process, or "" without hosts.
     `hung_after_ns`: how long a process whose loop is busy stays the leader of shards.
     `erase_within_ns`: the time in which the bytes of an erased entity leave the disks.
-    `lists_purges`: each purge is listed, so that a restore can repeat it.
     """
 
     shards: int = 12
@@ -60,7 +59,6 @@ class Sharding(msgspec.Struct, frozen=True, omit_defaults=True):
     zone: str = ""
     hung_after_ns: int = 30_000_000_000
     erase_within_ns: int = 3_600_000_000_000
-    lists_purges: bool = False
 
 
 class Leaders(msgspec.Struct, frozen=True, array_like=True):

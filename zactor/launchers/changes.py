@@ -293,8 +293,6 @@ def _of_sharding(before: Instance, after: Instance) -> Iterator[str]:
             spans_ns = getattr(old, f"{name}_ns"), getattr(new, f"{name}_ns")
             if spans_ns[0] != spans_ns[1]:
                 yield f"{name} {' -> '.join(map(format_duration, spans_ns))}"
-        if old.lists_purges != new.lists_purges:
-            yield f"list_purges {old.lists_purges} -> {new.lists_purges}".lower()
     elif (old or new) and before.keyed is not True and after.keyed is not True:
         yield f"copies {old.copies if old else 'none'} -> {new.copies if new else 'none'}"
 

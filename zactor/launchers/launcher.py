@@ -16,6 +16,7 @@ from typing import Any
 from zactor.errors import UserError
 from zactor.home import client_keys
 from zactor.home.folders import AlreadyRunning, Home, file_of
+from zactor.launchers.backup.hold import note_hold
 from zactor.launchers.control import Control
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.inline import Inline
@@ -82,6 +83,8 @@ class Launcher:
         release: LaunchRelease | None = None,
     ) -> None:
         self._hosts: Hosts | None = None
+        if home.is_rehearsal:  # its steps and timers would call the real services
+            note_hold(home, is_on=True)
         engine: Engine = Inline() if is_inline(topology) else Local(prepared)
         if topology.hosts and not is_inline(topology):
             if home.is_rehearsal:

@@ -30,7 +30,6 @@ from zactor.kernel.actors.stopping import UNFINISHED
 from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.formats.reports import CodeReport
 from zactor.kernel.queries.inspection import activity
-from zactor.kernel.scheduler import Kernel
 from zactor.kernel.versions import layouts_of
 from zactor.live import telemetry, tells
 from zactor.live.assignment import Assignment as Assignment
@@ -473,7 +472,7 @@ class ProcessRecording:
             sink = Mapped(self._path, 0 if "full" in wanted else RING_BYTES)
             sink.put_aside = self._keep_failure
             self._recorder = Recorder(self._world.kernel, sink, self._head)
-        self._world.recordings = LiveRecordings(self._world.kernel, self._path, sink)
+        self._world.recordings = LiveRecordings(self._world, self._path, sink)
         if "full" not in wanted:
             older = self._assignment.incarnation - 2
             if older in self._assignment.failed:
@@ -510,8 +509,9 @@ class ProcessRecording:
 class LiveRecordings:
     """Removes a topology's recordings for a purge. `sink` writes this process's recording at `path`, or is None."""
 
-    def __init__(self, kernel: Kernel, path: Path, sink: Mapped | None) -> None:
-        self._kernel = kernel
+    def __init__(self, world: LiveWorld, path: Path, sink: Mapped | None) -> None:
+        self._world = world
+        self._kernel = world.kernel
         self._path = path
         self._sink = sink
         self._runs = path.parent.parent
@@ -529,9 +529,16 @@ class LiveRecordings:
             recorder.begin_anew(self._sink.begin_file)
         return []
 
-    def remove_all(self, node: str) -> list[str]:
-        """Remove all other recordings of a node on this host, in any thread. Return the failures."""
-        return remove_recordings(self._runs, node, dict(self._kernel.peers.nodes))
+    def remove_all(self) -> list[str]:
+        """Remove all closed recordings on this host, in any thread. Return the failures."""
+        return remove_recordings(self._runs)
+
+    def processes(self) -> tuple[list[str], list[str]]:
+        """Return the processes that run, and the hosts on which none does."""
+        assert self._world.book is not None, "the first book starts the nodes"
+        entries = self._world.book.processes
+        running = [name for name, entry in entries.items() if entry.endpoint]
+        return running, sorted({each.host for each in entries.values()} - {entries[name].host for name in running})
 
     def states_aside(self, node: str) -> list[str]:
         """Describe the older states of a node that a launcher has put aside on this host, in any thread."""

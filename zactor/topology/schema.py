@@ -85,10 +85,6 @@ def schema(kinds: Mapping[str, type[Actor]]) -> Schema:
         "try": _TEXTS | {"description": "Commands that `up` suggests."},
         "transport": {"enum": list(TRANSPORTS), "description": "The default transport of all processes."},
         **_ENV,
-        "list_purges": {
-            "type": "boolean",
-            "description": "Keep a list of purges. `restore` repeats them, so that purged data does not come back.",
-        },
         "setup": _TEXT | {"description": "A function that each process calls at its start: ./telemetry.py:setup."},
         "files": _TEXT_OR_TEXTS
         | {"description": "Data files, folders and patterns that are shipped to hosts and pods."},

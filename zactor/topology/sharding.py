@@ -13,7 +13,7 @@ import msgspec
 
 from zactor.actor import Actor
 from zactor.kernel.addresses import NODE_LENGTH_MAX, SLOTS, Sharding
-from zactor.topology.diagnostics import Diagnostics, join, word
+from zactor.topology.diagnostics import Diagnostics, join
 from zactor.topology.model import NodeSpec
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
@@ -50,17 +50,7 @@ def read_sharding(entries: Mapping[str, SourceTree], path: str, report: Diagnost
     return {key: value for key, value in found.items() if value is not None}
 
 
-def read_list_purges(tree: SourceTree, report: Diagnostics) -> bool:
-    """Read the topology's key `list_purges`. A wrong value is reported, and counts as false."""
-    written = tree.get("list_purges")
-    if written is not None and not isinstance(written.value, bool):
-        report.add(written.at, "list_purges", f"expected true or false, found {word(written.value)}")
-    return written is not None and written.value is True
-
-
-def with_sharding(
-    node: NodeSpec, kind: type[Actor], tree: SourceTree, report: Diagnostics, *, lists_purges: bool = False
-) -> NodeSpec:
+def with_sharding(node: NodeSpec, kind: type[Actor], tree: SourceTree, report: Diagnostics) -> NodeSpec:
     """Return a node with `sharding` set if it has keys or copies, else unset. Report keys that misfit its kind.
 
     `tree` is the mapping `nodes` of the file.
@@ -76,8 +66,6 @@ def with_sharding(
     sharding = node.sharding or Sharding()
     if not is_keyed:
         sharding = msgspec.structs.replace(sharding, shards=1)
-    elif lists_purges:
-        sharding = msgspec.structs.replace(sharding, lists_purges=True)
     return msgspec.structs.replace(node, sharding=sharding, keyed=is_keyed, version=durability.version)
 
 

@@ -95,20 +95,25 @@ class StateChecks(Protocol):
         """
 
     def check_stored(
-        self, home: Home, topology: Topology, consent: Consent, say: Callable[[str], None], *, may_erase: bool
+        self,
+        home: Home,
+        topology: Topology,
+        consent: Consent,
+        say: Callable[[str], None],
+        *,
+        may_erase: bool,
+        is_accepted: bool,
     ) -> None:
-        """Raise `Refused` if the code of a topology that is down does not fit its state. `say` gets the warnings."""
+        """Raise `Refused` if the code of a topology that is down does not fit its state. `say` gets the warnings.
 
-    def warn_of_runs(
-        self, home: Home, topology: Topology, nodes: Collection[str], consent: Consent, say: Callable[[str], None]
-    ) -> None:
-        """Say which runs in the folders of these nodes will be parked or erased. Refuse nothing."""
+        For a release that `is_accepted`, runs that will be parked and entities that cannot be opened are only warnings.
+        """
 
     def try_save(self, state: Path, saved: StateSurvey, topology: Topology) -> SaveVerdict:
         """Open the state of each durable node in the folder `state` of a save. `saved` is the survey of that folder."""
 
-    def with_unfinished_steps(self, home: Home, topology: Topology, names: list[str]) -> list[str]:
-        """Return those of some durable actors that have an unfinished step in the journals on this computer."""
+    def tried_at_a_start(self, home: Home, topology: Topology, names: list[str]) -> list[str]:
+        """Return those of some durable actors that have a state, and get new code or have an unfinished step."""
 
     def try_exported_runs(
         self, topology: Topology, nodes: Collection[str], export: Callable[[], bytes], source: str
@@ -117,6 +122,9 @@ class StateChecks(Protocol):
 
         `export` returns the output of `zactor workflow export`, or raises `UserError`. Texts call that output `source`.
         """
+
+    def try_tables(self, topology: Topology, nodes: Collection[str], listing: bytes) -> dict[str, str]:
+        """Return why these nodes would leave stored values unread, by the output of `zactor state query --json`."""
 
 
 STATE_CHECKS: Seam[StateChecks] = Seam("state_checks")

@@ -111,7 +111,7 @@ def _copied(value: Any, mode: _Mode) -> Any:
             return kind(value.default_factory, pairs)
         return pairs if kind is dict else kind(pairs)
     if (fields := classes.own_fields(value)) is not None and _FIXED.issuperset(map(type, fields.values())):
-        return value if _is_frozen(kind) else _with_own_fields(kind, fields)  # the fast path of `_object`
+        return value if is_frozen(kind) else _with_own_fields(kind, fields)  # the fast path of `_object`
     if kind is bytearray:
         return value.copy()
     if kind is deque:
@@ -166,7 +166,7 @@ def _object(value: Any, mode: _Mode) -> Any:
                     changes[name] = own
             except Unkeepable as problem:
                 raise Unkeepable(f"{kind.__name__}.{name}: {problem}") from None
-    if not (changes or attributes) and _is_frozen(kind):
+    if not (changes or attributes) and is_frozen(kind):
         return value
     if isinstance(value, msgspec.Struct):
         result = with_attributes(value.__copy__(), changes)  # type: ignore[attr-defined]
@@ -176,7 +176,8 @@ def _object(value: Any, mode: _Mode) -> Any:
 
 
 @functools.lru_cache(maxsize=4096)
-def _is_frozen(kind: Any) -> bool:
+def is_frozen(kind: Any) -> bool:
+    """Return whether the fields of a class with fields cannot be assigned."""
     if is_model(kind):
         return bool(kind.model_config.get("frozen")) and not kind.__private_attributes__
     if dataclasses.is_dataclass(kind):
@@ -209,7 +210,7 @@ def _changes_itself(kind: Any) -> bool:
     if field_names(own) is not None:
         sets_attributes = hasattr(own, "__post_init__") and own.__dictoffset__ != 0
         is_open = own in (msgspec.Struct,) or own.__name__ == "Message" or classes.allows_extra(own)
-        return not _is_frozen(own) or sets_attributes or is_open
+        return not is_frozen(own) or sets_attributes or is_open
     is_simple = isinstance(own, type) and issubclass(own, enum.Enum | PurePath)
     return not (is_simple or (is_secret(own) and own is kind))
 
@@ -233,7 +234,7 @@ def copier(annotation: Any) -> Pack | None:
 
 def struct_copier(kind: Any) -> Pack | None:
     """Return a function that copies structs of exactly this class, or None if the structs cannot change."""
-    if not _is_frozen(kind) or kind.__struct_config__.dict:
+    if not is_frozen(kind) or kind.__struct_config__.dict:
         return copied
     try:
         by_field = {name: copier(type_) for name, type_ in types_of(kind).items()}

@@ -1,4 +1,4 @@
-"""Decides whether a stored field may be dropped, because `up --back` returns to code that lacks the field. Pure.
+"""Decides whether a stored field that the code lacks may be dropped. Pure.
 
 A `Migration` (`changes.py`) refuses a stored field that its class has lost. It calls `try_to_drop` first. The check
 before a return lets every such field pass, and counts where each was found.
@@ -16,7 +16,7 @@ from zactor.values.classes import field_names
 from zactor.values.phrases import counted
 
 accepted: set[str] = set()
-"""The fields that `up --back --drop-field` has named, such as `Paid.currency`."""
+"""The fields that `up --drop-field` has named, such as `Paid.currency`."""
 
 _counts: dict[tuple[str, str], set[object]] | None = None
 _found: set[str] = set()

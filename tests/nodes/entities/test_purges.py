@@ -59,7 +59,7 @@ class Process:
     def begin_anew(self) -> list[str]:
         return self.failures["begin_anew"]
 
-    def remove_all(self, _node) -> list[str]:
+    def remove_all(self) -> list[str]:
         self.removals += 1
         return self.failures["remove_all"]
 

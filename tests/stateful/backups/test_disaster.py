@@ -44,7 +44,6 @@ class Mailer(Actor):
 """
 SHOP = """
 name: shop
-list_purges: true
 nodes:
   carts: {{kind: ./shop.py:Cart, shards: 2, links: {{checkouts: checkouts}}}}
   stock: {{kind: ./shop.py:Stock, shards: 1}}

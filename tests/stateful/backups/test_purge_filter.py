@@ -167,26 +167,24 @@ OLD, NEW = {"patients": {b"old": b""}}, {"patients": {b"new": b""}}
 
 
 @pytest.mark.parametrize(
-    ("listing", "in_state", "of_later_save", "cluster", "repeated", "said"),
+    ("count", "in_state", "of_later_save", "cluster", "repeated", "said"),
     [
-        ((True,), OLD, None, "same", OLD, ""),
-        ((True,), OLD, None, "", OLD, ""),
-        ((True, False), OLD, None, "same", OLD, ""),
-        ((True,), OLD, NEW, "other", {"patients": {b"old": b"", b"new": b""}}, ""),
-        ((True,), {}, NEW, "", NEW, ""),
-        ((True,), {}, {}, "", {}, ""),
-        ((True,), {}, None, "", {}, "the present state has no list"),
-        ((True,), OLD, None, "other", OLD, "has started from an empty state"),
-        ((True,), None, NEW, "same", NEW, "may come back: it is damaged"),
-        ((True,), None, None, "same", None, "nothing was restored: it is damaged"),
-        ((True,), OLD | {"gone": {}}, None, "same", OLD | {"gone": {}}, ""),
-        ((False,), OLD, None, "same", {}, "has no `list_purges: true`"),
-        ((False,), OLD, NEW, "same", NEW, ""),
-        ((), OLD, None, "same", {}, ""),
+        (1, OLD, None, "same", OLD, ""),
+        (1, OLD, None, "", OLD, ""),
+        (2, OLD, None, "same", OLD, ""),
+        (1, OLD, NEW, "other", {"patients": {b"old": b"", b"new": b""}}, ""),
+        (1, {}, NEW, "", NEW, ""),
+        (1, {}, {}, "", {}, ""),
+        (1, {}, None, "", {}, "the present state has no list"),
+        (1, OLD, None, "other", OLD, "has started from an empty state"),
+        (1, None, NEW, "same", NEW, "may come back: it is damaged"),
+        (1, None, None, "same", None, "nothing was restored: it is damaged"),
+        (1, OLD | {"gone": {}}, None, "same", OLD | {"gone": {}}, ""),
+        (0, OLD, None, "same", {}, ""),
     ],
 )
 def test_a_restore_joins_all_lists_and_says_when_one_is_missing(
-    monkeypatch, capsys, listing, in_state, of_later_save, cluster, repeated, said
+    monkeypatch, capsys, count, in_state, of_later_save, cluster, repeated, said
 ):
     def purges_in_state(_home, _topology):
         if in_state is None:
@@ -194,7 +192,7 @@ def test_a_restore_joins_all_lists_and_says_when_one_is_missing(
         return {name: dict(each) for name, each in in_state.items()}
 
     monkeypatch.setattr(purges, "sharded_saves", lambda: SimpleNamespace(purges_in_state=purges_in_state))
-    keyed = [node(f"n{index}", keyed=True, sharding=Sharding(lists_purges=on)) for index, on in enumerate(listing)]
+    keyed = [node(f"n{index}", keyed=True, sharding=Sharding()) for index in range(count)]
     home = SimpleNamespace(known_cluster=lambda: cluster)
     saved = StateSurvey("", plain={"patients/0": FoundState("", "@keyed:2"), "desk": FoundState("", "kv.store")})
     given = built(node("desk", copies=3), *keyed), home, SimpleNamespace(cluster="same"), saved, of_later_save

@@ -30,7 +30,7 @@ from zactor.testing.stage import Stage, in_virtual_time
 
 APP = """
 import things
-from zactor import Attempt, Keyed, Refused, Session, Workflow
+from zactor import Attempt, Keyed, Refused, Session, Workflow, new_arguments
 
 is_up = False
 seen = {}
@@ -149,7 +149,7 @@ class Run(Workflow):
         if place == "error of a run":
             fail()
         if place == "ask in an outbox":
-            return await self.ask(Ref("receiver:2"), carry(place))
+            return await self.ask(Ref("receiver:2"), new_arguments(carry(place)))
         if place == "waiting signal":
             await self.receive(Go)
         if "signal" in place:

@@ -327,7 +327,7 @@ def test_a_new_field_gets_the_value_of_its_factory_once(trips: Trips) -> None:
         with trips.running(new) as (stage, _):
             stage.ask("trips:1", RewriteRun())
 
-    assert (len(calls), len(keys())) == (2, 1)
+    assert (len(calls), len(keys())) == (4, 1), "each rewrite compares first"
 
 
 @pytest.mark.parametrize(
@@ -335,6 +335,7 @@ def test_a_new_field_gets_the_value_of_its_factory_once(trips: Trips) -> None:
     [
         (("things.book", "elsewhere.book"), "did `things.book` here; the new code does `elsewhere.book`"),
         (("dry_run", "preview"), "Plan.dry_run is stored"),
+        (("book, 'rome'", "book, 'oslo'"), "gives it another value as argument 1"),
     ],
 )
 def test_without_a_check_the_run_is_parked_and_loses_nothing(trips: Trips, edit: tuple[str, ...], error: str) -> None:
@@ -352,10 +353,11 @@ def test_without_a_check_the_run_is_parked_and_loses_nothing(trips: Trips, edit:
         assert stage.ask("trips:1", GetResult()) == ["things", True]
 
 
-def test_without_a_check_other_arguments_park_no_run(trips: Trips) -> None:
-    trips.begin(source := source_of(BOOK))
+@pytest.mark.parametrize("value", ["clock.time()", "int(clock.time())", "uuid.uuid4()"])
+def test_an_argument_that_differs_in_each_replay_parks_no_run(trips: Trips, value: str) -> None:
+    trips.begin(source := source_of(made(f"things.book, {value}")))
 
-    assert trips.result(edited(source, ("rome", "oslo"))) == ["things"]
+    assert trips.result(source) == ["things"]
 
 
 ASKS_PATCHED = "seen.append(self.patched('vat'))"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,6 +12,7 @@ from tests.launchers.story import instance, topology
 from tests.stateful.checks.office import Audit, Begin
 from tests.stateful.checks.places import Deployment
 from zactor import Refused, Workflow
+from zactor.kernel.addresses import Sharding
 from zactor.launchers.state.memory import Consent
 from zactor.stateful.checks import run_folders, trial
 from zactor.stateful.checks.runs_verdict import RunsVerdict
@@ -52,10 +55,12 @@ def check(monkeypatch):
     workflows = {name: instance(name) for name in ("first", "runs", "last")}
     wanted = topology(*workflows.values())
     wanted.nodes.update({name: NodeSpec(name, "office.audit", None, {}, {}, None) for name in workflows})
-    monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
+    monkeypatch.setenv("NOTIFY_SOCKET", "@never used")  # systemd changes nothing
     monkeypatch.setattr(run_folders, "workflows_in", lambda _topology: workflows)
 
-    def checked(fields: dict, *, adopt=(), discard=(), **options) -> str:
+    def checked(fields: dict, *, adopt=(), discard=(), is_new_code=False, **options) -> str:
+        options = {"may_erase": False, "is_accepted": False} | options
+        monkeypatch.setattr(run_folders, "has_new_code", lambda *_given: is_new_code)
         verdicts, said = {name: RunsVerdict(name, **(fields if name == "runs" else {})) for name in workflows}, []
         monkeypatch.setattr(run_folders, "verdict_of_folders", lambda _home, _topology, each: verdicts[each.node])
         run_folders.check_stored_runs(HOME, wanted, Consent(adopt=adopt, discard=discard), said.append, **options)
@@ -76,13 +81,16 @@ def check(monkeypatch):
         ({"loss": "TEXT", "unread": "a host is away"}, {}, True),
         ({"loss": "TEXT"}, {"may_erase": True}, False),
         ({"unread": "TEXT"}, {}, False),
+        ({"unread": "TEXT"}, {"is_new_code": True}, True),
+        ({"objection": "TEXT"}, {"is_accepted": True}, False),
+        ({"loss": "TEXT"}, {"is_accepted": True}, True),
         ({"warning": "TEXT"}, {}, False),
     ],
     ids=str,
 )
 def test_up_refuses_or_warns_of_each_verdict_on_stopped_runs(check, verdict, given, is_refused) -> None:
     if is_refused:
-        with pytest.raises(Refused, match="nothing was started: TEXT"):
+        with pytest.raises(Refused, match=r"nothing was started: .*TEXT"):
             check(verdict, **given)
     else:
         assert "TEXT" in check(verdict, **given)
@@ -96,14 +104,18 @@ def test_consent_counts_only_for_its_own_node(check, field):
             check({field: "the cause"}, **{consent: ("first", "last")})
 
 
-@pytest.mark.parametrize("field", ["objection", "loss"])
-def test_where_nobody_can_decide_a_refusal_becomes_a_warning(check, monkeypatch, field):
-    assert "the cause" in check({field: "the cause"}, only_warns_of=("runs",))
-    assert check({field: "the cause"}, only_warns_of=()) == ""
+@pytest.mark.parametrize("is_new_code", [False, True])
+def test_a_running_node_gets_no_new_code_if_its_runs_cannot_be_read(monkeypatch, is_new_code):
+    wanted = topology(instance("runs", sharding=Sharding()))
+    monkeypatch.setattr(trial, "workflows_in", lambda _topology: {"runs": None})
+    monkeypatch.setattr(trial, "has_new_code", lambda *_given: is_new_code, raising=False)
+    monkeypatch.setattr(trial.StateTrial, "_serves", lambda *_given: False)
+    monkeypatch.setattr(trial, "verdict_of_folders", lambda *_given: RunsVerdict("runs", unread="a host is away"))
+    tried = trial.StateTrial(SimpleNamespace(book=None), HOME, wanted, [], 1.0, 1.0)
 
-    monkeypatch.setenv("NOTIFY_SOCKET", "@never used")
+    refusal = asyncio.run(tried._try_sharded(wanted.instances[0]))
 
-    assert "the cause" in check({field: "the cause"})
+    assert ("a host is away" in refusal, bool(tried.untried)) == (is_new_code, not is_new_code)
 
 
 @pytest.mark.parametrize(

@@ -17,14 +17,18 @@ from zactor.stateful.workflows.messages import RewriteRun
 from zactor.stateful.workflows.python_marks import THIS_VERSION, PythonMarks, portable_path
 
 
+def be_another_python(patch: pytest.MonkeyPatch) -> None:
+    usage_of = step_functions._usage_of
+    patch.setattr(python_marks, "THIS_VERSION", "3.99")
+    patch.setattr(
+        step_functions, "_usage_of", lambda code: (own := usage_of(code))._replace(constants=[*own.constants, 0])
+    )
+
+
 def begin_under_another(trips: Trips, body: str, *, is_marked: bool = True) -> None:
     """Store a run as a Python 3.99 would, whose lambdas have one more constant. zactor 0.3.0 wrote no marks."""
-    usage_of = step_functions._usage_of
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(python_marks, "THIS_VERSION", "3.99")
-        patch.setattr(
-            step_functions, "_usage_of", lambda code: (own := usage_of(code))._replace(constants=[*own.constants, 0])
-        )
+        be_another_python(patch)
         if not is_marked:
             patch.setattr(PythonMarks, "add_mark", lambda *_: None)
         trips.begin(source_of(body))
@@ -68,7 +72,7 @@ def test_a_run_of_an_older_zactor_gets_its_marks_by_state_upgrade(trips: Trips) 
     assert "call `zactor state upgrade` under the former Python" in trips.objection(source_of(body))
 
     with pytest.MonkeyPatch.context() as patch, trips.running(source_of(body)) as (stage, _):
-        patch.setattr(python_marks, "THIS_VERSION", "3.99")
+        be_another_python(patch)
         assert [stage.ask("trips:1", RewriteRun()) for _ in range(2)] == [True, False]
 
     assert trips.objection(source_of(body)) == ""

@@ -1,4 +1,4 @@
-"""An attribute that is renamed without a new `version` gets a warning, and its value stays stored."""
+"""An attribute that is renamed without an `upgrade` is refused, and its value stays stored."""
 
 from __future__ import annotations
 
@@ -6,9 +6,7 @@ import pytest
 
 from tests.nodes.gateway.serving import served
 from zactor import Actor, Table
-from zactor.stateful.checks.stored_state import warning_of_rename
-from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, Entries
-from zactor.values.stored import dumps
+from zactor.stateful.checks.stored_state import why_renamed
 
 
 class Renamed(Actor, durable=True):
@@ -47,11 +45,24 @@ class Upgraded(Renamed, durable=True, version=2):
     pass
 
 
-@pytest.mark.parametrize("kind", [Renamed, RenamedTable, Removed, Added, Dynamic, InProperty, Upgraded])
-def test_only_an_unused_value_beside_a_new_default_gets_a_warning(kind):
-    entries = Entries({CLASS: (kind.__name__, 1), ATTRIBUTES: dumps({"total": 5})})
+class RenamedSetting(Actor, durable=True):
+    hits: int = 0
 
-    assert bool(warning_of_rename(kind, entries)) == (kind in (Renamed, RenamedTable))
+    def add(self):
+        self.hits += 1
+
+
+class Converted(Upgraded):
+    def upgrade(self, version):
+        del self.total
+
+
+REFUSED = [Renamed, RenamedTable, RenamedSetting, Upgraded]
+
+
+@pytest.mark.parametrize("kind", [*REFUSED, Removed, Added, Dynamic, InProperty, Converted])
+def test_only_an_unused_value_beside_a_new_default_is_refused(kind):
+    assert bool(why_renamed(kind, ["total"], ["total"], ())) == (kind in REFUSED)
 
 
 COUNTERS = """
@@ -78,7 +89,7 @@ UPGRADE = "def upgrade(self, version): self.hits += self.total; del self.total"
 
 @pytest.mark.extra
 @pytest.mark.live
-def test_restart_and_up_warn_of_the_rename_and_the_advice_keeps_the_value(tmp_path):
+def test_restart_start_and_up_refuse_the_rename_and_the_advice_keeps_the_value(tmp_path):
     (tmp_path / "counters.py").write_text(COUNTERS)
     nodes = {"one": {"kind": "./counters.py:Counter"}, "many": {"kind": "./counters.py:Counters", "shards": 1}}
     asks = [f"ask {address} Add --timeout 60s" for address in ("one", "many:a")]
@@ -87,13 +98,14 @@ def test_restart_and_up_warn_of_the_rename_and_the_advice_keeps_the_value(tmp_pa
         assert [running.zactor(each) for each in asks] == ["1", "1"]
         file.write_text(COUNTERS.replace("total", "hits"))
 
-        warned = [running.place.run(f"zactor restart {node}") for node in nodes]
+        refused = [running.place.run(f"zactor restart {node}") for node in nodes]
+        running.zactor("stop one many")
+        refused += [running.place.run(f"zactor start {node}") for node in nodes]
         running.zactor("down")
-        warned.append(running.place.run("zactor up served.yaml -d"))
-        for done in warned:
-            assert (done.code, "no longer uses the stored self.total, and self.hits" in done.err) == (0, True), done
-        assert [running.zactor(each) for each in asks] == ["1", "1"]
+        refused += [running.place.run(f"zactor up served.yaml -d --adopt-state {node}") for node in nodes]
+        for done in refused:
+            assert (done.code, "no longer uses the stored self.total, and self.hits" in done.err) == (1, True), done
 
         file.write_text(file.read_text().replace("version=1", "version=2").replace("# upgrade", UPGRADE))
         running.up(nodes)
-        assert [running.zactor(each) for each in asks] == ["3", "3"]
+        assert [running.zactor(each) for each in asks] == ["2", "2"]

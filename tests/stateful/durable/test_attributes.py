@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from random import Random
 
 import msgspec
@@ -11,6 +12,7 @@ from tests.stateful.durable.harness import see
 from zactor import Actor, Table, UserError
 from zactor.stateful.durable.attributes import Attributes
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, DELETED, ROW, SHAPES, Entries, apply
+from zactor.values.stored import Unkeepable
 
 GIVEN = {"size": 1, "names": ["a"]}
 NAMES = ("size", "names", "start", "x", "y")
@@ -181,3 +183,26 @@ def test_row_keys_get_the_new_name_of_their_class_in_each_table_and_never_fall_t
     assert "Spot" not in repr([value for name, value in renamed.entries.values.items() if name != SHAPES])
     with pytest.raises(UserError, match="the same row key"):
         started(attributes.entries.values, {})
+
+
+@pytest.mark.parametrize(
+    ("kept", "is_refused"),
+    [
+        (lambda rows: rows["ada"], True),
+        (lambda rows: {"last": (rows["ada"]["items"],)}, True),
+        (lambda rows: rows.setdefault("bob", []), True),
+        (lambda rows: rows.setdefault("bob", {"items": []})["items"], True),
+        (lambda rows: list(rows["ada"]["items"]), False),
+        (lambda rows: rows["ada"]["spot"], False),
+        (lambda rows: rows.pop("ada"), False),
+    ],
+)
+def test_an_attribute_shares_nothing_mutable_with_a_row(kept, is_refused) -> None:
+    actor, attributes = started({CLASS: ("Holder", 1)})
+    actor.rows = Table({"ada": {"items": ["tea"], "spot": Spot(1)}})
+    attributes.commit()
+
+    actor.current = kept(actor.rows)
+
+    with pytest.raises(Unkeepable, match=r"Holder\.current shares a value") if is_refused else nullcontext():
+        attributes.commit()

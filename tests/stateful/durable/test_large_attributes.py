@@ -23,7 +23,7 @@ class Diary(Actor, durable=True):
         self.lines += [{"number": number} for number in range(message.count)]
         if self.has_more:  # else an entity takes the short way of a commit
             self.text = "x" * 20 * len(self.lines)
-            self.rows = Table(dict(enumerate(self.lines)))
+            self.rows = Table(dict(enumerate(map(dict, self.lines))))
 
 
 @pytest.mark.parametrize("has_more", [False, True])

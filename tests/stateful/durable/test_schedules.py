@@ -1,4 +1,4 @@
-"""A schedule of `on_start` is that of the defaults, until a handler replaces the timer."""
+"""A schedule of `on_start` follows the stored settings from the next start on."""
 
 from __future__ import annotations
 
@@ -21,11 +21,28 @@ class Tenant(Tidier):
         self.timer = self.every(self.pause_s, Odd())
 
 
-@pytest.mark.parametrize(("code", "digests"), [("self.pause_s = 100;", 2), ("self.pause_s = 100; self.follow();", 0)])
-def test_a_changed_attribute_changes_a_schedule_only_through_a_new_timer(code, digests):
+@pytest.mark.parametrize(
+    ("code", "digests"), [("self.other = 2;", 2), ("self.pause_s = 2;", 8), ("self.pause_s = 100; self.follow();", 0)]
+)
+def test_a_schedule_follows_a_stored_setting_or_a_new_timer(code, digests):
     ground = Ground(p={"a": Tenant})
     ground.ask(code)
     ground.restart()
     ground.virtual.run(25)
 
-    assert ground.ask("len(self.seen)") == digests
+    assert min(ground.ask("len(self.seen)"), 8) == digests, "an entity first starts at the old time"
+
+
+class InMinutes(Tenant):
+    def on_start(self) -> None:
+        self.pause_s *= 2
+        super().on_start()
+
+
+def test_a_setting_that_a_start_changes_is_not_changed_twice():
+    ground = Ground(p={"a": InMinutes})
+    ground.ask("self.other = 2;")
+    ground.restart()
+    ground.virtual.run(45)
+
+    assert ground.ask("len(self.seen)") == 2

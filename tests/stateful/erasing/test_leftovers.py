@@ -70,17 +70,15 @@ def test_nothing_is_erased_if_a_later_address_is_wrong(simulated):
     assert simulated.ask(ADDRESS, GetAddress()) == VALUE
 
 
-def test_the_recordings_of_a_node_go_from_all_runs_and_no_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """A recording in a run is empty here, or has a text that names no nodes."""
-    processes = {"people/0": "shared", "people/1": "people/1", "peoples": "peoples", "post": "post"}
-    going = {"old/shared.1.rec": b"", "old/people.1.1.rec": b"", "new/people.1.1.rec": b"", "old/x.1.rec": b"?" * 999}
-    staying = {"new/people.1.2.rec": b"", "old/peoples.1.rec": b"", "old/post.1.rec": b"", "old/shared.jsonl": b""}
+def test_the_closed_recordings_of_all_nodes_go_from_all_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    going = {"old/shared.1.rec": b"", "old/post.1.rec": b"", "new/people.1.1.rec": b"", "old/x.1.rec": b"?" * 999}
+    staying = {"new/people.1.2.rec": b"", "old/shared.jsonl": b""}
     for name, content in (going | staying).items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(content)
     monkeypatch.setattr(removal, "is_being_written", lambda path: path.name == "people.1.2.rec")
 
-    assert removal.remove_recordings(tmp_path, "people", processes) == []
+    assert removal.remove_recordings(tmp_path) == []
 
     assert {path.relative_to(tmp_path).as_posix() for path in tmp_path.glob("*/*")} == staying.keys()
 

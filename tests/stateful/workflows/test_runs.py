@@ -29,8 +29,10 @@ from zactor import (
     AskTimeout,
     Cancelled,
     CancelRun,
+    Failure,
     GetResult,
     GetStatus,
+    IdempotencyKeyReused,
     Message,
     OutcomeUnknown,
     Ref,
@@ -42,6 +44,7 @@ from zactor import (
     on,
     start_of,
 )
+from zactor.stateful.durable.messages import GiveBack
 from zactor.stateful.entities.messages import CountShard, EraseEntity, NoSuchEntity
 from zactor.stateful.workflows import execution
 
@@ -73,14 +76,40 @@ def test_a_checkout_goes_on_after_a_crash_at_each_await(virtual, shop):
 
 
 def test_a_second_start_gives_the_same_run_and_an_ask_of_the_first_message_waits(virtual, shop):
-    answers = [virtual.start_ask("checkouts:17", Place(cents=cents), 500) for cents in (1, 2)]
+    answers = [virtual.start_ask("checkouts:17", Place(cents=1), 500) for _ in range(2)]
     virtual.run(100)
     shop.crash("checkouts")
     virtual.tell("checkouts:17", Approve())
 
     assert [each.result() for each in answers] == ["receipt-1"] * 2
-    assert virtual.ask("checkouts:17", start_of(Place(cents=3))).status == "done"
+    assert virtual.ask("checkouts:17", start_of(Place(cents=1))).status == "done"
     assert (len(calls), shop.left()) == (1, 9)
+
+
+@pytest.mark.parametrize("stage_of_run", ["waiting", "ended", "continued", "parked at once"])
+def test_a_start_with_another_message_is_refused_or_parked(virtual, runs, stage_of_run):
+    async def script(self, go):
+        if stage_of_run == "parked at once":
+            raise KeyError
+        if stage_of_run == "continued" and go.number == 1:
+            await self.sleep(0.1)
+            self.continue_as_new(Go(number=2))
+        if stage_of_run != "ended":
+            await self.sleep(100)
+
+    virtual.allow_failures(KeyError)
+    virtual.allow_failures("began with another message")
+    runs.begin(script, number=1)
+    runs.crash()
+
+    assert not virtual.start("runs:1", Go(number=1)).is_new
+    for other in (Go(number=2), start_of(Go(number=2))):
+        with pytest.raises(IdempotencyKeyReused, match="runs:1 began with another message"):
+            virtual.ask("runs:1", other)
+    runs.tell(Go(number=2))
+    (parked,) = [each for each in runs.parked() if each.message == "Go"]
+    with pytest.raises(Failure, match="began with another message"):
+        virtual.ask(parked.id, GiveBack(number=int(parked.id.partition("#")[2])))
 
 
 def test_a_caller_that_leaves_cancels_nothing_and_callers_that_wait_hold_up_nobody(virtual, shop):

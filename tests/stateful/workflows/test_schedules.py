@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import copy
 from datetime import datetime
 from typing import ClassVar
 
+import msgspec
 import pytest
 
+from tests.stateful.checks.places import Deployment
 from tests.stateful.limits.restarts import restart_within_process
 from zactor import Actor, Attempt, Cron, Message, Schedule, Workflow
 from zactor.sim.virtual import VirtualWorld
@@ -18,6 +21,8 @@ from zactor.stateful.workflows.schedules import NAME_SIZE_MAX
 from zactor.testing import Simulated
 
 HOUR_S = 3600
+KEY_OF_0_9_0 = "ecf098ab5d7dd2e37293275ae27f0000"
+"""The key that 0.9.0 gives the first step of the run that is missed at the start of virtual time."""
 DAILY = Cron("@daily")
 charges: list[tuple[str, str]] = []
 
@@ -115,23 +120,45 @@ def test_a_schedule_follows_its_setting_and_makes_up_for_no_time_while_it_was_of
     assert virtual.keys("bills") == []
 
 
-def test_a_repeated_time_has_its_old_keys_and_other_numbers_and_a_run_by_hand_has_new_keys():
+def test_two_topologies_have_other_keys_for_one_time():
     seen = []
-    for seed in (1, 2):  # two states that know nothing of each other's runs, as before and after a restore
+    for seed in (1, 2):
         charges.clear()
         with Simulated(seed) as stage:
             stage.add("bills", Billing, shards=1, at=Cron("*/10 * * * * *"))
             stage.until(lambda: len(charges) == 2, 30)
-            run = f"bills:{charges[0][0]}"
-            number = stage.result(run)
-            stage.start(run, Due(), again=True)
-            stage.result(run)
-        seen.append((charges[:2], charges[2:], number))
-    (scheduled, by_hand, number), (scheduled_again, by_hand_again, number_again) = seen
+        seen.append(charges[:2])
+    first, second = seen
+
+    assert [run for run, _ in first] == [run for run, _ in second]
+    assert len({key for _, key in first + second}) == 4
+
+
+@pytest.mark.parametrize("is_of_0_9_0", [False, True])
+def test_a_restored_state_repeats_a_time_with_its_old_keys_and_a_run_by_hand_has_new_keys(monkeypatch, is_of_0_9_0):
+    deployment = Deployment(monkeypatch)
+    stored = deployment.placement.rows
+    with deployment.started({"bills": Billing}) as stage:
+        stage.run(1)
+    if is_of_0_9_0:  # its entry has no salt, and its time has passed
+        (row,) = [each for each in stored["bills", 0] if each.startswith(rows.OWN + rows.SCHEDULE.encode())]
+        line, zone, due_ns, _salt = msgspec.msgpack.decode(stored["bills", 0][row])
+        stored["bills", 0][row] = msgspec.msgpack.encode((line, zone, due_ns - HOUR_S * 10**9))
+    backup = copy.deepcopy(stored)
+    seen = []
+    for pause_s in (0, 7):
+        stored.update(copy.deepcopy(backup))
+        charges.clear()
+        with deployment.started({"bills": Billing}) as stage:
+            stage.run(pause_s + (1 if is_of_0_9_0 else HOUR_S))
+            stage.start(f"bills:{charges[0][0]}", Due(), again=True)
+            stage.run(1)
+        seen.append((charges[:2], charges[2:]))
+    (scheduled, by_hand), (scheduled_again, by_hand_again) = seen
 
     assert scheduled == scheduled_again
     assert not set(by_hand) & {*by_hand_again, *scheduled}
-    assert number != number_again
+    assert not is_of_0_9_0 or scheduled[0][1] == KEY_OF_0_9_0
 
 
 @pytest.mark.extra
@@ -254,10 +281,12 @@ def test_a_time_waits_for_room_in_a_full_outbox(virtual, monkeypatch):
 def test_a_time_does_not_repeat_a_run_that_has_its_key(virtual):
     virtual.add("bills", Billing, shards=1)
     virtual.run(1)
+    virtual.allow_failures("began with another message")
     virtual.start(f"bills:hourly-{next_times(virtual)[0]}", Due(round=1))
     virtual.run(HOUR_S)
 
     assert (len(virtual.logged("run_scheduled")), len(charges)) == (1, 1)
+    assert len(virtual.ask("bills#0", ListAside())) == 1
 
 
 def test_a_start_that_the_run_no_longer_takes_is_parked(virtual, monkeypatch):

@@ -22,12 +22,15 @@ from zactor import (
     ConnectionLost,
     Failure,
     Message,
+    OutcomeUnknown,
     Refused,
     RunParked,
     Stream,
     Workflow,
     on,
 )
+from zactor.stateful.durable.messages import GiveBack, ListAside
+from zactor.stateful.workflows.messages import RetryRun
 from zactor.testing import Simulated
 
 pytestmark = pytest.mark.costly
@@ -70,6 +73,60 @@ def test_the_step_gets_the_error_of_its_ask(virtual, fields, error, text):
 
     with pytest.raises(error, match=text):
         result_of(virtual, 1, **fields)
+
+
+async def add_and_fail(attempt: Attempt) -> int:
+    total = await attempt.ask_async("durable", Add(), 30, idempotency_key=attempt.key)
+    if outages:
+        raise outages.pop()
+    return total
+
+
+outages: list[Exception] = []
+
+
+class Added(Message[None]):
+    result: int
+
+
+class AddingRun(Workflow):
+    async def run(self, go: Go) -> int:
+        return await self.step(add_and_fail, retries=go.count, pause_s=60)
+
+
+class AddingActor(Actor, durable=True):
+    @on
+    def go(self, _: Go) -> None:
+        self.step(add_and_fail, then=Added)
+
+    @on
+    def added(self, _: Added) -> None:
+        pass
+
+
+@pytest.mark.parametrize("hours", [23, 48])
+@pytest.mark.parametrize("kind", [AddingRun, AddingActor])
+def test_a_retry_applies_no_ask_again_whose_key_has_expired(virtual, kind, hours):
+    virtual.allow_failures(ConnectionError)
+    virtual.allow_failures(OutcomeUnknown)
+    virtual.add("durable", DurableCounter)
+    address, keeper = ("adder:1", "adder#0") if kind is AddingRun else ("adder", "adder")
+    virtual.add("adder", kind, **({"shards": 1} if kind is AddingRun else {}))
+    outages[:] = [ConnectionError()]
+    virtual.tell(address, Go(node="", count=0))
+    virtual.run(hours * 3600)
+
+    (parked,) = virtual.ask(keeper, ListAside())
+    virtual.ask(keeper, GiveBack(number=int(parked.id.replace("#", ":").partition(":")[2])))
+    virtual.run(1)
+
+    assert virtual.ask("durable", Add(count=0)) == 1
+    assert ["keys of its asks have expired" in each.because for each in virtual.ask(keeper, ListAside())] == [True] * (
+        hours > 24
+    )
+    if kind is AddingRun and hours > 24:
+        virtual.ask(address, RetryRun(repeats_asks=True))
+        assert virtual.result(address) == 2
 
 
 class Importer:

@@ -14,6 +14,7 @@ from zactor.cli.deploys.returning import with_advice_on_consent
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, counted, read_save
 from zactor.launchers.backup.forms import check_kinds, given_save, has_shards, sharded_saves
+from zactor.launchers.backup.verifying import StateVerifier
 from zactor.launchers.changes import listing
 from zactor.launchers.releases.dropped import with_consents
 from zactor.launchers.state.files import StateSurvey, states_in
@@ -28,11 +29,13 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
     `later_save` that `--purges` would refuse.
     """
     head, files = read_save(folder)
+    verifier = StateVerifier(head.nodes, folder / STATE)
     for file in files:
-        deque(content_of(folder, file), 0)
+        deque(verifier.verified(file.path, content_of(folder, file)), 0)
     saved = states_in(folder / STATE)
     faults = [f"this backup has failed: {each}" for each in head.faults or ()]
-    faults = faults or [f"the state was damaged before it was saved: {each}" for each in _damage(folder, head, saved)]
+    damage = [] if faults else _damage(folder, head, saved) or verifier.faults()
+    faults += [f"the state was damaged before it was saved: {each}" for each in damage]
     for fault in faults:
         say(fault)
     if faults:
@@ -63,7 +66,7 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
     tried = {node_name(name) for name in verdict.tried}
     others = {node_name(name) for name in (*saved.plain, *saved.durable)} - tried
     if plain := sorted(others & wanted.nodes.keys()):
-        typer.echo(f"the files of {listing(plain)} were not opened; only starting these nodes would check them")
+        typer.echo(f"only the checksums in the files of {listing(plain)} were checked; only a start would open them")
     if idle := sorted(others - wanted.nodes.keys()):
         say(
             f"the saved state of {listing(idle)} was not checked against any code, since {wanted.file} has no such node"

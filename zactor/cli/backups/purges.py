@@ -46,9 +46,19 @@ def purges_in_later_save(source: str, head: SaveHead, scratch: Path | None) -> P
             lists = sharded_saves().purges_in_save(folder / STATE, saved) if has_shards(saved) else {}
         except Corrupt as problem:
             raise UserError(f"the list of purges in {folder} cannot be read: {problem}") from None
-    if not any(lists.values()):
-        say(f"the backup from {later.time} lists no purge: none was made, or `list_purges` was off")
     return lists
+
+
+def purges_of_real_state(wanted: Topology, real: Home) -> PurgeLists | None:
+    """Return the lists that the topology of a rehearsal has on this computer, or None. Raises `UserError`."""
+    found = states_in(real.state)
+    if not has_shards(found) or not any(node.keyed for node in wanted.nodes.values()):
+        return None
+    try:
+        return sharded_saves().purges_in_save(real.state, found)
+    except (Corrupt, OSError) as problem:  # it may be running
+        cause = f"the list of purges in {real.state} cannot be read: {problem}"
+        raise UserError(f"nothing was restored: {cause}; try again, or {_FROM_A_SAVE}") from None
 
 
 def all_purges(
@@ -59,10 +69,7 @@ def all_purges(
     `head` and `saved` describe the restored save.
     Raises `UserError` if the state has lists that cannot be read, and no later save stands in for them.
     """
-    keyed = [node.sharding for node in wanted.nodes.values() if node.keyed and node.sharding]
-    if not any(sharding.lists_purges for sharding in keyed):
-        if keyed and of_later_save is None:
-            say("data that was purged after the backup comes back, as the topology has no `list_purges: true`")
+    if not any(node.keyed for node in wanted.nodes.values()):
         return of_later_save or {}
     try:
         lists = sharded_saves().purges_in_state(home, wanted)

@@ -13,14 +13,14 @@ import msgspec
 import typer
 
 from zactor.cli.backups.losses import check_losses
-from zactor.cli.backups.purges import all_purges, purges_in_later_save
+from zactor.cli.backups.purges import all_purges, purges_in_later_save, purges_of_real_state
 from zactor.cli.commands.topology import confirm_removal
 from zactor.cli.common import DEFAULT_FILE, say, shown
 from zactor.cli.takeover import free_hosts
 from zactor.home.folders import CLUSTER, Home, command_name, home_of, make_folder
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, counted, kinds_of, moment_of, read_save
-from zactor.launchers.backup.forms import GivenSave, check_kinds, given_save, memory_of
-from zactor.launchers.backup.hold import can_be_held, is_held
+from zactor.launchers.backup.forms import GivenSave, check_kinds, given_save, has_shards, memory_of, sharded_saves
+from zactor.launchers.backup.hold import can_be_held, is_held, note_hold
 from zactor.launchers.backup.transfer import ReplaceableState, places_of, targets
 from zactor.launchers.releases.dropped import consents_of
 from zactor.launchers.releases.store import FAILED, ReleaseStore, is_same, release_before
@@ -42,24 +42,31 @@ def restore_state(
     *,
     yes: bool,
     discard: Sequence[str] = (),
-    is_rehearsal: bool = False,
+    real: Home | None = None,
 ) -> None:
     """Replace the state of a stopped topology by the save in a folder. Raises `UserError` before any change.
 
-    The purges that the replaced state or `later_save` lists are repeated. `discard` is `--discard-state`.
+    The purges that the replaced state or `later_save` lists are repeated. `discard` is `--discard-state`. A
+    rehearsal has the home of the `real` topology.
     """
+    is_rehearsal = real is not None
     head, files = read_save(folder)
     for file in files:  # before they are parsed
         if file.path.startswith(f"{DURABLE}/") or file.path.endswith(f"/{STATE_NOTE}"):
             deque(content_of(folder, file), 0)
     given = given_save(folder, head, files, wanted)
+    saved = given.saved
     check_kinds(head, folder / STATE, wanted)
     listed = None if later_save is None else purges_in_later_save(later_save, head, home.folder)
     say(f"the backup is {_age_of(head)}, and will be restored to {_places_of(wanted, home)}")
     free_hosts(wanted, home)
     check_losses(head, given.saved, wanted, home, discard)
+    if real is not None and listed is None:
+        listed = purges_of_real_state(wanted, real)
     if purges := all_purges(wanted, home, head, given.saved, listed):
         given = given_save(folder, head, files, wanted, purges)
+    has_schedules = any(node.is_workflow for node in wanted.nodes.values()) and has_shards(saved)
+    doubtful = list(sharded_saves().unsalted_schedules(folder / STATE, saved)) if has_schedules else []
     with ExitStack() as opened:
         places = {name: opened.enter_context(each) for name, each in targets(wanted, home).items()}
         if any(place.has_state for place in places.values()):
@@ -67,12 +74,19 @@ def restore_state(
         opened.enter_context(given.dealt(home))
         if is_rehearsal:
             places[""].add(REHEARSAL, [])
+        if doubtful:
+            note_hold(home, is_on=True)  # first, so that no crash leaves the restored state without it
         _replace(places, given, wanted, home)
     typer.echo(f"{home.name}: restored {counted(len(files), sum(each.size for each in files))}, saved at {head.time}")
     for note in given.notes:
         say(note)
     if idle := sorted(given.head.nodes.keys() - kinds_of(wanted).keys()):
         say(f"the state of {', '.join(idle)} was restored, too, although {wanted.file} has no such node")
+    if doubtful:
+        say(
+            f"the schedules of {', '.join(doubtful)} were stored by zactor 0.9.0 or earlier, and a missed run gets the "
+            "idempotency keys of that release. If a later release has made that run already, it had other keys"
+        )
     _say_next_start(head, wanted, home)
 
 
@@ -160,8 +174,8 @@ def _say_next_start(head: SaveHead, wanted: Topology, home: Home) -> None:
             "workflow runs in the backup, and runs of a Schedule, keep their idempotency keys; other repeated work "
             "gets new ones"
         )
-    if is_held(home):
-        say(f"{home.name} is still held, also at its next start")
+    if is_held(home) or home.is_rehearsal:
+        say(f"{home.name} starts held, until `hold release`: {held_start.replace(' --hold', '')}")
     elif wanted.has_durable_state:
         say(f"to see that work before it happens, start with: {held_start}")
     elif can_be_held(wanted):

@@ -16,13 +16,14 @@ from msgspec.structs import replace
 from zactor.cli.common import FAILED, say
 from zactor.cli.takeover import free_hosts, instances_in
 from zactor.errors import UserError
-from zactor.home.folders import CLUSTER, Home, command_name
+from zactor.home.folders import CLUSTER, Home
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, SaveWriter, counted, head_of, new_save, note_save
 from zactor.launchers.backup.forms import has_shards, sharded_saves
 from zactor.launchers.backup.minorities import needed
 from zactor.launchers.backup.tarstream import TarSaveWriter
 from zactor.launchers.backup.transfer import Source, sources
+from zactor.launchers.backup.verifying import StateVerifier
 from zactor.launchers.changes import listing
 from zactor.launchers.control import IsThere, with_image
 from zactor.launchers.releases.dropped import consents_of
@@ -68,12 +69,13 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
         else:
             state = Path(target, STATE)
             writer = opened.enter_context(new_save(Path(target), head))
+        verifier = StateVerifier(head.nodes, None if is_stream else state)
         with ExitStack() as reading:
 
             def copy(image: int, is_there: IsThere) -> None:
                 with _unless_lost(is_there):
                     read[:] = map(reading.enter_context, sources(topology, home, image, left_out, is_url(target)))
-                    _copy(read, writer, instances_in(topology, left_out), is_there)
+                    _copy(read, writer, verifier, instances_in(topology, left_out), is_there)
 
             if is_running:
                 with_image(home, copy, left_out)
@@ -82,7 +84,7 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
                 copy(0, lambda _wait_s: True)
         if topology.hosts and head.cluster:
             writer.add(CLUSTER, SizedPieces(len(head.cluster), [head.cluster.encode()]))
-        gaps = _gaps_of(state, topology, known, has_rows=not is_stream)
+        gaps = _gaps_of(state, topology, known, verifier, has_rows=not is_stream)
         if gaps.faults:
             writer.mark(gaps.faults, gaps.missing)
         end = writer.finish()
@@ -103,16 +105,20 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
         say(f"the backup is complete, but the metric of its age could not be updated: {problem}")
 
 
-def _gaps_of(state: Path, topology: Topology, known: list[str], *, has_rows: bool) -> _SaveGaps:
+def _gaps_of(
+    state: Path, topology: Topology, known: list[str], verifier: StateVerifier, *, has_rows: bool
+) -> _SaveGaps:
     """Find out which of the `known` states a save lacks, and whether it has every answered change.
 
     Without `has_rows`, `state` is only the outline of a stream, so the rows of shards cannot be read.
     """
     saved = states_in(state)
     reads_rows = has_rows and has_shards(saved)
-    damaged = sharded_saves().damaged_shards(state, saved) if reads_rows else ()
-    faults = [f"the state was damaged before it was saved, so keep an earlier backup: {each}" for each in damaged]
     absent = [name for name in known if name not in saved.plain and name not in saved.durable]
+    damaged = verifier.faults(absent)
+    if not damaged and reads_rows and verifier.has_lost_rows:  # the copies may have each row between them
+        damaged = list(sharded_saves().damaged_shards(state, saved))
+    faults = [f"the state was damaged before it was saved, so keep an earlier backup: {each}" for each in damaged]
     missing = needed(topology, absent)
     spared = [name for name in absent if name not in missing]
     for lack in sharded_saves().shards_without_majority(state, saved, spared) if reads_rows else ():
@@ -124,11 +130,6 @@ def _gaps_of(state: Path, topology: Topology, known: list[str], *, has_rows: boo
         faults.append(f"the backup lacks the state of {listing(missing)}: {because}")
     elif spared:
         notes.append(f"the backup is complete without {listing(spared)}: the other copies are a majority")
-        if has_shards(saved) and not has_rows:
-            notes.append(
-                "the shards were not checked, since the backup was written as a stream; to check them: "
-                f"{command_name()} restore --check"
-            )
     return _SaveGaps(faults, missing, notes)
 
 
@@ -142,7 +143,13 @@ def _unless_lost(is_there: IsThere) -> Iterator[None]:
             raise
 
 
-def _copy(read: list[Source], writer: SaveWriter | TarSaveWriter, left_out: list[str], is_there: IsThere) -> None:
+def _copy(
+    read: list[Source],
+    writer: SaveWriter | TarSaveWriter,
+    verifier: StateVerifier,
+    left_out: list[str],
+    is_there: IsThere,
+) -> None:
     """Copy the state from all hosts into a save, but for the instances that are `left_out`."""
     owners: dict[str, object] = {}
     skipped = tuple(f"{name}/" for name in left_out)
@@ -157,4 +164,5 @@ def _copy(read: list[Source], writer: SaveWriter | TarSaveWriter, left_out: list
             if is_second or path.startswith(skipped):
                 deque(pieces, 0)
             else:
-                writer.add(path, pieces)
+                assert isinstance(pieces, SizedPieces), "a snapshot knows the sizes of its files"
+                writer.add(path, SizedPieces(pieces.size, verifier.verified(path, pieces)))

@@ -8,6 +8,7 @@ import re
 import secrets
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -243,23 +244,33 @@ def _going(
 def _stranded(
     topology: Topology, kubectl: Kubectl, given_up: Collection[str], notes: list[str], *, yes: bool
 ) -> list[str]:
-    """Replay the cluster's waiting workflow runs on the new code, and return the reasons to refuse the export.
+    """Try the new code on the cluster's attributes and waiting runs, and return the reasons to refuse the export.
 
     Runs that a lower retention would erase are a reason only without `yes`. Warnings are added to `notes`.
     """
-    nodes = [node for node in workflows_in(topology) if not is_named(topology, node, given_up)]
-    if not nodes:
-        return []
     launcher = f"deployment/{name_of(topology.name, LAUNCHER)}"
 
-    def export() -> bytes:
-        return kubectl.run("exec", launcher, "--container=zactor", "--", "zactor", "workflow", "export").encode()
+    def output_of(*words: str) -> bytes:
+        return kubectl.run("exec", launcher, "--container=zactor", "--", "zactor", *words).encode()
 
-    warnings, objections, losses = state_checks().try_exported_runs(
-        topology, nodes, export, "the answer of the launcher"
-    )
-    notes.extend(warnings)
-    found = [f"{objection}; or let them be parked: --adopt-state {node}" for node, objection in objections.items()]
+    durable = [name for name, node in topology.nodes.items() if node.has_durable_state]
+    if not (durable := [name for name in durable if not is_named(topology, name, given_up)]):
+        return []
+    try:
+        objections = state_checks().try_tables(
+            topology, durable, output_of("state", "query", "--json", "--timeout=55s")
+        )
+    except UserError as problem:
+        objections = dict.fromkeys(durable, f"zactor cannot check the code against the cluster's state: {problem}")
+    losses: list[str] = []
+    if nodes := [node for node in workflows_in(topology) if node in durable and node not in objections]:
+        export = partial(output_of, "workflow", "export")
+        warnings, of_runs, losses = state_checks().try_exported_runs(
+            topology, nodes, export, "the answer of the launcher"
+        )
+        notes.extend(warnings)
+        objections |= of_runs
+    found = [f"{objection}; or go on anyway: --adopt-state {node}" for node, objection in objections.items()]
     if yes:
         notes.extend(losses)
         return found

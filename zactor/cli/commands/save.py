@@ -49,7 +49,7 @@ def save(
     The backup has every change that was acknowledged before the backup began. A running topology keeps running. For a
     stopped topology, name its file, or its name and its folder: -t NAME --dir .zactor.
 
-    If state that a restore would need is missing, the backup is marked as failed, and the command exits with 1.
+    If state that a restore would need is missing or damaged, the backup is marked as failed, and the exit code is 1.
 
     To a URL or to standard output, the backup is written as one tar file. If the URL ends with /, the file is named
     after the topology and the time.
@@ -123,8 +123,8 @@ def restore(
 
     A rehearsal is a test of a restore. Other commands find it only if you give them its `--dir`. All its nodes run on
     this computer, even if the file names hosts. Each fixed address is replaced by a free port on 127.0.0.1, except for
-    ports that a C library opens itself. Your code's calls to outside systems are still real, so start a rehearsal with
-    `up --hold`, and never release the hold.
+    ports that a C library opens itself. Your code's calls to outside systems are still real, so a rehearsal always
+    starts held. Do not release it.
     """
     hide_secrets_of_urls()
     source = _place(folder)
@@ -150,7 +150,8 @@ def restore(
     else:
         _check_real_place(wanted, home)
     with _interruptible(), places.as_folder(source, home.folder, say) as unpacked:
-        restore_state(unpacked, wanted, home, later, yes=yes, discard=discard_state or (), is_rehearsal=rehearsal)
+        real = _usual_home(wanted) if rehearsal else None
+        restore_state(unpacked, wanted, home, later, yes=yes, discard=discard_state or (), real=real)
 
 
 def _usual_home(topology: Topology) -> Home:

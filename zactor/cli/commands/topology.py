@@ -98,7 +98,7 @@ def up(
         list[str] | None,
         typer.Option(
             metavar="CLASS.FIELD",
-            help="For a rollback: discard the stored values of this field, which the older code lacks; repeatable.",
+            help="Discard the stored values of this field, which the code lacks; repeatable.",
         ),
     ] = None,
     accepted: Annotated[
@@ -241,15 +241,14 @@ def up(
 
 def _take_over(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[..., int]) -> int:
     """Carry out `up --take`, and return the exit code."""
-    from zactor.cli.deploys.plan import warn_of_runs
-    from zactor.cli.deploys.starting import after_takeover, prepare_launch
+    from zactor.cli.deploys.starting import after_takeover, check_stored, prepare_launch
     from zactor.cli.takeover import find_left
 
     release = prepare_launch(home, wanted, flags.dropped, flags.consent)
     topology = wanted.topology
     left = find_left(topology, home, may_start=flags.yes)
-    for with_one_code in wanted.by_code() if flags.yes else ():
-        warn_of_runs(home, with_one_code, None if left is None else left.changes, flags.consent)
+    if flags.yes and (left is None or left.changes):
+        check_stored(home, wanted, flags.consent, flags.dropped, may_erase=True)
     if left is not None:
         wanted.topology = after_takeover(topology, left.topology, left.changes)
         wanted.end_consents()

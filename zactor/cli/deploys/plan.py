@@ -8,7 +8,7 @@ others are warnings. A command that names nodes refuses less, because people als
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypeAlias
 
@@ -23,7 +23,6 @@ from zactor.launchers.changes import NodeChange, chosen, is_named, listing
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.topology.facts import KindInterface
-from zactor.topology.instances import workflows_in
 from zactor.topology.model import Topology, node_name
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import NewCode
@@ -252,11 +251,11 @@ def with_state(
 
 
 def checked_at_a_start(home: Home, topology: Topology, names: Collection[str]) -> list[str]:
-    """Return the instances whose stored state is checked before a start: those with shards or unfinished steps."""
+    """Return the instances whose stored state is checked before a start: those with shards, new code or steps."""
     instances = [each for each in topology.instances if each.name in names]
     checked = [each.name for each in instances if each.sharding]
     if plain := [each.name for each in instances if each.durable]:
-        checked += state_checks().with_unfinished_steps(home, topology, plain)
+        checked += state_checks().tried_at_a_start(home, topology, plain)
     return checked
 
 
@@ -281,15 +280,3 @@ def check_states(
         say(note)
     if refusal:
         raise Refused(refusal)
-
-
-def warn_of_runs(home: Home, topology: Topology, changes: Iterable[NodeChange] | None, consent: Consent) -> None:
-    """Say which runs `up --take --yes` parks or erases by these changes, or by a start if there are None.
-
-    Nothing is refused, since systemd starts a launcher this way.
-    """
-    nodes = set(workflows_in(topology))
-    if changes is not None:
-        nodes &= {node_name(change.node) for change in changes}
-    if nodes:
-        state_checks().warn_of_runs(home, topology, nodes, consent, say)

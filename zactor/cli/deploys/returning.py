@@ -14,7 +14,7 @@ from zactor.cli.deploys.wanted import WantedRelease, known_instances
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import is_named
-from zactor.launchers.releases.store import DONE, ReleaseStore, release_before
+from zactor.launchers.releases.store import DONE, ReleaseStore
 from zactor.launchers.state.memory import Consent, StateMemory, read_memory
 from zactor.topology.model import node_name
 from zactor.topology.resizes import placed, predecessors
@@ -42,17 +42,10 @@ def with_advice_on_consent(refusal: str, home: Home | None) -> str:
     return f"{refusal}\nif a rollback has dropped that field, drop it again: {command_name()} up --drop-field {lost}"
 
 
-def misplaced_drop(store: ReleaseStore) -> UserError:
-    """Return the error for a `--drop-field` that is part of no return."""
-    flag = "--back" if release_before(store.releases()) else "--accepted"
-    hint = f"For a rollback, add {flag}. To drop a field in new code, migrate the stored data with an `upgrade`"
-    return UserError(f"nothing was changed: --drop-field is only for a rollback to earlier code. {hint}")
-
-
 def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[str]) -> bool:
     """Return whether the nodes go back to classes with which they have run, also after a revert of the user's files.
 
-    Only then is a missing field known to be new, and not renamed. Raises `UserError` for `dropped` fields otherwise.
+    Only then is a missing field known to be new, and not renamed.
     Without releases, as after a restore on a new disk, only the operator can know.
     """
     if wanted.present is None:
@@ -69,10 +62,7 @@ def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[st
         found = any(first[each] > first[code] for each in codes[-1])
     latest = store.latest()
     # The files from which an operator has gone back have run, too. To load them again is a step forward.
-    found = found and latest is not None and not latest.has_returned
-    if dropped and not found:
-        raise misplaced_drop(store)
-    return found
+    return found and latest is not None and not latest.has_returned
 
 
 def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None:

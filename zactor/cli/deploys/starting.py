@@ -71,10 +71,7 @@ def check_flags(
             f"`up --take`, and then change their code with `up {chosen[0]}`"
         )
     if dropped and (watch or inline or take) and not (accepted or code):
-        raise UserError(
-            "--drop-field is only for a rollback to older code, so it cannot be combined with --watch, --inline or "
-            "--take"
-        )
+        raise UserError("--drop-field cannot be combined with --watch, --inline or --take")
     check_field_names(dropped)
 
 
@@ -125,7 +122,7 @@ def check_stored(
 ) -> None:
     """Raise `Refused` if the code does not fit the state of a topology that is down."""
     topology = wanted.topology
-    if not any(node.sharding or (node.durable and home.state.is_dir()) for node in topology.nodes.values()):
+    if not any(node.sharding or (node.durable and home.folder.is_dir()) for node in topology.nodes.values()):
         return
     store = ReleaseStore(home, say)
     if (dropped or wanted.restores is not None) and is_return(store, wanted, dropped):
@@ -138,7 +135,7 @@ def check_stored(
 
     try:
         for part in wanted.by_code():
-            state_checks().check_stored(home, part, consent, say, may_erase=may_erase)
+            state_checks().check_stored(home, part, consent, say, may_erase=may_erase, is_accepted=wanted.is_kept)
     except Refused as refusal:
         raise Refused(with_advice_on_consent(str(refusal), home)) from None
 

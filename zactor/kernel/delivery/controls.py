@@ -58,6 +58,7 @@ class ControlLetters:
             "$take_back": self._on_take_back,
             "$inspect": self._on_inspect,
             "$work": self._on_work,
+            "$remove_recordings": self._on_remove_recordings,
             "$taken": self._on_taken,
             "$durable": self._on_durable,
             "$layout": self._on_layout,
@@ -114,6 +115,11 @@ class ControlLetters:
             self._mailroom.answer(None, ask, None, problem)
         else:
             self._mailroom.answer(None, ask, work, None)
+
+    def _on_remove_recordings(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
+        recordings = getattr(self._kernel.world, "recordings", None)
+        failures = [] if recordings is None else recordings.begin_anew() + recordings.remove_all()
+        self._mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), failures, None)
 
     def _on_taken(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         self._mailroom.answer(None, RemoteAsk(link.process, letter.id, 0, ()), None, None)

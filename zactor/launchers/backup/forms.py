@@ -59,8 +59,12 @@ class ShardedSaves(msgspec.Struct, frozen=True):
     """Does `given_save` for a topology with keys or copies."""
     damaged_shards: Callable[[Path, StateSurvey], Iterator[str]]
     """Yields a text for each shard that has only damaged copies."""
+    damaged_entities: Callable[[str, int], str]
+    """Does `ShardFiles.damaged_entities`, for the name and the descriptor of a shard's snapshot."""
     shards_without_majority: Callable[[Path, StateSurvey, Sequence[str]], Iterator[str]]
     """Yields a text for each node with a shard that has no majority without the named, absent folders."""
+    unsalted_schedules: Callable[[Path, StateSurvey], Iterator[str]]
+    """Yields each node with a schedule that 0.9.0 has stored, whose later runs may have had other idempotency keys."""
     purges_in_save: Callable[[Path, StateSurvey], PurgeLists]
     """Returns the lists of purges in a save. Raises `Corrupt`."""
     purges_in_state: Callable[[Home, Topology], PurgeLists]

@@ -32,7 +32,7 @@ def register(warn: Callable[[str], None]) -> None:
 
 
 class CheckedSftp(SFTPFileSystem):  # type: ignore[misc]
-    """Refuses a server whose key has changed, warns of an unknown server, and writes private files."""
+    """Refuses a server whose key is unknown or has changed, and writes private files."""
 
     cachable = False
     warn: Callable[[str], None]
@@ -51,20 +51,13 @@ class CheckedSftp(SFTPFileSystem):  # type: ignore[misc]
                     f"correct, remove the old one: ssh-keygen -R '{name}'"
                 ) from None
             self._connect_to(name, [problem.key])
-        if not known:
-            key = self.client.get_transport().get_remote_server_key()
-            self.warn(
-                f"cannot verify the server: known_hosts has no host key of {name}. The server sent the key "
-                f"{key.fingerprint}. If that key is correct, connect once with ssh to add it to known_hosts"
-            )
         self.ftp = self.client.open_sftp()
 
     def _connect_to(self, name: str, keys: list[Any]) -> None:
         self.client = paramiko.SSHClient()
         for key in keys:
             self.client.get_host_keys().add(name, key.get_name(), key)
-        # A newer fsspec has the option `host_key_policy`, by which a user can refuse an unknown server.
-        self.client.set_missing_host_key_policy(getattr(self, "host_key_policy", paramiko.AutoAddPolicy()))
+        self.client.set_missing_host_key_policy(_RefuseUnknown())
         try:
             self.client.connect(self.host, **self.ssh_kwargs)
         except BaseException:
@@ -83,6 +76,16 @@ class CheckedSftp(SFTPFileSystem):  # type: ignore[misc]
         except OSError as problem:  # a server in front of an object store has no modes
             self.warn(f"the server cannot make {path} private, so check who may read it: {problem}")
         return file
+
+
+class _RefuseUnknown(paramiko.MissingHostKeyPolicy):  # type: ignore[misc]
+    """paramiko asks this before it sends a password."""
+
+    def missing_host_key(self, _client: object, name: str, key: Any) -> None:
+        raise Refused(
+            f"known_hosts has no host key of {name}, so the server may be an impostor, and nothing was sent. The "
+            f"server presented the key {key.fingerprint}. If that key is correct, connect once with ssh to add it"
+        )
 
 
 def _keys_of(name: str) -> Iterator[Any]:

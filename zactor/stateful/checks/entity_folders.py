@@ -2,89 +2,80 @@
 
 from __future__ import annotations
 
-import os
+import contextlib
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import msgspec
 from msgspec.structs import replace
 
-from zactor.errors import Corrupt, Refused
+from zactor.errors import Corrupt, Refused, UserError
 from zactor.home.folders import Home, command_name
+from zactor.home.scratch import scratch_folder
 from zactor.launchers.changes import is_named
-from zactor.launchers.state.files import StateSurvey
-from zactor.launchers.state.memory import Consent
+from zactor.launchers.state.files import StateJob, StateSurvey
+from zactor.launchers.state.memory import Consent, StateMemory, read_memory
 from zactor.plugins.apart import apart, within
-from zactor.stateful.checks.run_folders import environment_of, verdict_in_folders
+from zactor.stateful.checks.run_folders import environment_of, has_new_code, stored_folders, verdict_in_folders
 from zactor.stateful.durable import homefiles
 from zactor.stateful.durable.entries import ATTRIBUTES, Entries
-from zactor.stateful.durable.export import write_copy
+from zactor.stateful.durable.export import read_copy, write_copy
 from zactor.stateful.durable.journals import journals_in
 from zactor.stateful.durable.kept_values import objection_to_entries
 from zactor.stateful.durable.steps import StepDue, has_unfinished_steps
 from zactor.topology.instances import kinds_in
-from zactor.topology.model import Instance, Topology
-from zactor.topology.statekinds import stored_shards
+from zactor.topology.model import Instance, Topology, node_name
+from zactor.topology.statekinds import state_kind, stored_shards
 from zactor.upgrades.state_checks import SaveVerdict
 from zactor.values import droppable_fields
 
 
-def check_stored_state(home: Home, topology: Topology, consent: Consent, say: Callable[[str], None]) -> None:
+def check_stored_state(
+    home: Home, topology: Topology, consent: Consent, say: Callable[[str], None], *, is_accepted: bool
+) -> None:
     """Raise `Refused` if the code of a stopped topology does not fit its stored state. `say` gets the warnings."""
     named = (*consent.adopt, *consent.discard)
-    every = [each for process in topology.processes for each in process.instances]
-    sharded = {each.node: each for each in every if each.sharding and not is_named(topology, each.node, named)}
-    plain = {each.name: each for each in every if each.durable and not is_named(topology, each.node, named)}
-    copies = copies_with_steps(home, topology, list(plain))
-    instances = [each for node, each in sharded.items() if folders_of(home, topology, node)]
-    instances += [plain[name] for name in copies]
+    every = [each for each in topology.instances if not is_named(topology, each.node, named)]
+    stored = {node_name(name) for name in (read_memory(home) or StateMemory()).records}
+    sharded = {each.node: each for each in every if each.sharding}
+    instances = [each for node, each in sharded.items() if node in stored or folders_of(home, topology, node)]
+    plain = [each for each in every if each.durable]
+    copies = copies_to_try(home, topology, plain)
+    instances += [each for each in plain if each.name in copies]
     if not instances:
         return
-    notes, objections = apart(_try_instances, home, topology, instances, copies)
-    for note in notes:
-        say(note)
-    for instance, objection in zip(instances, objections, strict=True):
-        if not objection:
-            continue
-        if "NOTIFY_SOCKET" in os.environ:  # nobody is there to decide, and the other entities and nodes are needed
+    for instance, objection in zip(instances, apart(_try_instances, home, topology, instances, copies), strict=True):
+        if objection and is_accepted:  # nothing is lost, and the other entities and nodes are needed
             say(f"calls to these entities will fail: {objection}" if instance.keyed else objection)
-        else:
-            choice = (
-                "start it anyway, and let the calls to these entities fail" if instance.keyed else "start it anyway"
-            )
-            hint = f"fix the node's code, or {choice}: {command_name()} up --adopt-state {instance.node}"
+        elif objection:
+            hint = f"fix the node's code, or start it anyway: {command_name()} up --adopt-state {instance.node}"
             raise Refused(f"nothing was started: {objection}\n{hint}")
 
 
-def _try_instances(
-    home: Home, topology: Topology, instances: list[Instance], copies: dict[str, bytes]
-) -> tuple[list[str], list[str]]:
-    """Return the warnings, and for each instance an objection or ""."""
+def _try_instances(home: Home, topology: Topology, instances: list[Instance], copies: dict[str, bytes]) -> list[str]:
+    """Return an objection or "" for each instance."""
     kinds_in(topology.processes, [each.name for each in instances])  # imports the code, as the node's process would
-    notes: list[str] = []
-    objections = []
-    for each in instances:
-        if each.name in copies:
-            objections.append(objection_to_copy(topology, each, copies[each.name], notes))
-        else:
-            objections.append(objection_in_folders(home, topology, each, notes))
-    return notes, objections
+    return [
+        objection_to_stopped(home, topology, each, copies[each.name])
+        if each.name in copies
+        else objection_in_folders(home, topology, each)
+        for each in instances
+    ]
 
 
-def objection_to_copy(topology: Topology, instance: Instance, copy: bytes, notes: list[str]) -> str:
-    """Return why the imported code of a durable actor cannot take a copy of its state, or "". `notes` gets warnings."""
-    from zactor.stateful.checks.stored_state import objection, warnings_of  # it brings the simulator along
+def objection_to_stopped(home: Home, topology: Topology, instance: Instance, copy: bytes) -> str:
+    """Return why the imported code of a stopped durable actor must not start on one of the `copies_to_try`, or ""."""
+    from zactor.stateful.checks.stored_state import objection, objection_to_unread  # it brings the simulator along
 
     with within(environment_of(topology, instance)):
-        notes += warnings_of(instance, {"": copy})
-        return objection(instance, {"": copy})
+        if has_unfinished_steps(read_copy(copy)) and (because := objection(instance, {"": copy})):
+            return because
+        return objection_to_unread(instance, {"": copy}) if has_new_code(home, topology, instance) else ""
 
 
 def folders_of(home: Home, topology: Topology, node: str) -> list[Path]:
-    """Return the state folders of a node's processes, or an empty list if any process runs on another host.
-
-    The check needs all folders of the node, and does not copy folders from other hosts.
-    """
+    """Return the state folders of a node's processes, or an empty list if any process runs on another host."""
     if any(process.host and any(each.node == node for each in process.instances) for process in topology.processes):
         return []
     own = home.state / node
@@ -93,21 +84,45 @@ def folders_of(home: Home, topology: Topology, node: str) -> list[Path]:
     return [own, *(each for each in own.iterdir() if each.name.isdecimal())]  # with replicas or without, as it last ran
 
 
-def objection_in_folders(home: Home, topology: Topology, instance: Instance, notes: list[str]) -> str:
+def objection_in_folders(home: Home, topology: Topology, instance: Instance) -> str:
     """Return why the imported code of a node with keys or copies does not fit the state in its folders, or "".
 
-    Warnings are added to `notes`.
+    For new code, the folders on other hosts are copied here meanwhile.
     """
     from zactor.stateful.checks.stored_entities import objection_of_folders  # it brings the simulator along
 
-    folders = folders_of(home, topology, instance.node)
-    if not folders:
-        return ""
-    try:
-        with within(environment_of(topology, instance)):
-            return objection_of_folders(instance, folders, notes, opens_keyless=droppable_fields.is_counting())
-    except (Corrupt, OSError):  # the launcher checks the folders next, and names the choices
-        return ""
+    is_new_code = has_new_code(home, topology, instance)
+    with scratch_folder(None) as copies:
+        folders = folders_of(home, topology, instance.node)
+        if not folders and is_new_code and topology.hosts:
+            found = stored_folders(home, topology, instance.node, copies, [])
+            folders = [folder for kind, folder in found if kind == state_kind(instance)]
+        if not folders:
+            return ""
+        try:
+            with within(environment_of(topology, instance)):
+                is_return = droppable_fields.is_counting()
+                return objection_of_folders(instance, folders, is_new_code=is_new_code, opens_keyless=is_return)
+        except (Corrupt, OSError):  # the launcher checks the folders next, and names the choices
+            return ""
+
+
+def copies_to_try(home: Home, topology: Topology, instances: list[Instance]) -> dict[str, bytes]:
+    """Return a copy of the state of each stopped durable actor that has an unfinished step, or gets new code."""
+    from zactor.launchers.backup.transfer import files_at  # slow to import
+
+    copies = copies_with_steps(home, topology, [each.name for each in instances])
+    records = (read_memory(home) or StateMemory()).records
+    names_by_place: dict[str, list[str]] = {}
+    for each in instances:
+        if each.name in records and records[each.name].is_durable and has_new_code(home, topology, each):
+            names_by_place.setdefault(records[each.name].place.key, []).append(each.name)
+    for names in names_by_place.values():
+        with contextlib.suppress(UserError, Corrupt, OSError):  # the launcher checks the folders next
+            files = files_at(records[names[0]].place, home).export(StateJob("export", tuple(names), is_durable=True))
+            _generation, states = msgspec.msgpack.decode(b"".join(piece for _, pieces in files for piece in pieces))
+            copies |= {name: write_copy(Entries(values)) for name, values in states.items() if ATTRIBUTES in values}
+    return copies
 
 
 def copies_with_steps(home: Home, topology: Topology, names: list[str]) -> dict[str, bytes]:
@@ -163,7 +178,7 @@ def _try_save(state: Path, saved: StateSurvey, topology: Topology) -> SaveVerdic
             if instance.sharding and _folders(saved, stored):
                 objection = _objection_to_shards(state, saved, stored, topology, instance, verdict.warnings)
             else:
-                objection = objection_to_journal(state, stored, topology, instance, verdict.warnings)
+                objection = objection_to_journal(state, stored, topology, instance)
         except Corrupt as problem:
             objection = f"the state of {name} cannot be read: {problem}"
         verdict.tried.append(stored)
@@ -186,14 +201,17 @@ def _folders(saved: StateSurvey, node: str) -> list[str]:
     return [name for name, found in saved.plain.items() if name.partition("/")[0] == node and stored_shards(found.kind)]
 
 
-def objection_to_journal(state: Path, name: str, topology: Topology, instance: Instance, warnings: list[str]) -> str:
+def objection_to_journal(state: Path, name: str, topology: Topology, instance: Instance) -> str:
     """Return why the imported code cannot take the state that the journals below `state` have for an actor, or ""."""
+    from zactor.stateful.checks.stored_state import objection, objection_to_unread  # it brings the simulator along
+
     values = homefiles.read_states(state, {name: homefiles.listed(state)[name]})[name]
     if ATTRIBUTES not in values:  # the actor has never finished its first start
         return ""
     with within(environment_of(topology, instance)):
         of_kept_values = objection_to_entries(name, values, time.time_ns())
-    return objection_to_copy(topology, instance, write_copy(Entries(values)), warnings) or of_kept_values
+        copies = {"": write_copy(Entries(values))}
+        return objection(instance, copies) or of_kept_values or objection_to_unread(instance, copies)
 
 
 def _objection_to_shards(
@@ -213,4 +231,4 @@ def _objection_to_shards(
             warnings += filter(None, (runs.warning, runs.loss))
             if runs.unread or runs.objection:
                 return runs.note if runs.unread else runs.objection
-        return objection_of_folders(as_saved, folders, warnings, opens_keyless=True)
+        return objection_of_folders(as_saved, folders, is_new_code=True, opens_keyless=True)

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.launchers.state.memory import Consent
-from zactor.stateful.checks.entity_folders import check_stored_state, copies_with_steps
+from zactor.plugins.apart import apart
+from zactor.stateful.checks.entity_folders import check_stored_state, copies_to_try
 from zactor.stateful.checks.run_folders import check_stored_runs
 from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.topology.model import Topology
@@ -60,23 +61,25 @@ class _ChecksOfState:
         return undelivered(home, lost, timeout_s)
 
     def check_stored(
-        self, home: Home, topology: Topology, consent: Consent, say: Callable[[str], None], *, may_erase: bool
+        self,
+        home: Home,
+        topology: Topology,
+        consent: Consent,
+        say: Callable[[str], None],
+        *,
+        may_erase: bool,
+        is_accepted: bool,
     ) -> None:
-        check_stored_runs(home, topology, consent, say, may_erase=may_erase)
-        check_stored_state(home, topology, consent, say)
-
-    def warn_of_runs(
-        self, home: Home, topology: Topology, nodes: Collection[str], consent: Consent, say: Callable[[str], None]
-    ) -> None:
-        check_stored_runs(home, topology, consent, say, only_warns_of=nodes)
+        check_stored_runs(home, topology, consent, say, may_erase=may_erase, is_accepted=is_accepted)
+        check_stored_state(home, topology, consent, say, is_accepted=is_accepted)
 
     def try_save(self, state: Path, saved: StateSurvey, topology: Topology) -> SaveVerdict:
         from zactor.stateful.checks.entity_folders import try_save
 
         return try_save(state, saved, topology)
 
-    def with_unfinished_steps(self, home: Home, topology: Topology, names: list[str]) -> list[str]:
-        return list(copies_with_steps(home, topology, names))
+    def tried_at_a_start(self, home: Home, topology: Topology, names: list[str]) -> list[str]:
+        return list(copies_to_try(home, topology, [each for each in topology.instances if each.name in names]))
 
     def try_exported_runs(
         self, topology: Topology, nodes: Collection[str], export: Callable[[], bytes], source: str
@@ -86,11 +89,16 @@ class _ChecksOfState:
         try:
             verdicts = verdicts_of_file(topology, export(), source)
         except UserError as problem:
-            return [RunsVerdict(", ".join(nodes), unread=str(problem)).note], {}, []
+            return [], {node: RunsVerdict(node, unread=str(problem)).note for node in nodes}, []
         verdicts = [each for each in verdicts if each.node in nodes]
         warnings = [each.warning for each in verdicts if each.warning]
         losses = [each.loss for each in verdicts if each.loss]
         return warnings, {each.node: each.objection for each in verdicts if each.objection}, losses
+
+    def try_tables(self, topology: Topology, nodes: Collection[str], listing: bytes) -> dict[str, str]:
+        from zactor.stateful.checks.cluster_tables import objections_to_tables
+
+        return apart(objections_to_tables, topology, nodes, listing)
 
 
 CHECKS = STATE_CHECKS.provider(_ChecksOfState())

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import tempfile
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 from zactor.errors import Corrupt, Refused, UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import is_named
+from zactor.launchers.state.custodian import last_run
 from zactor.launchers.state.memory import Consent, StatePlace, place_of, read_memory
 from zactor.plugins.apart import apart, within
 from zactor.stateful.checks.runs_verdict import RunsVerdict, refusal_of_losses
@@ -27,50 +27,51 @@ def environment_of(topology: Topology, instance: Instance) -> dict[str, str]:
     return next(each.environment for each in topology.processes if instance in each.instances)
 
 
+def has_new_code(home: Home, topology: Topology, instance: Instance) -> bool:
+    """Return whether an instance gets another class or other files than in the last run, or whether that is unknown."""
+
+    def code_in(run: Topology | None) -> tuple[str, str] | None:
+        for process in () if run is None else run.processes_with([instance.name]):
+            kind = next(each.kind for each in process.instances if each.name == instance.name)
+            return (process.code, kind) if process.code else None
+        return None
+
+    code = code_in(topology)
+    return code is None or code != code_in(last_run(home))
+
+
 def check_stored_runs(
-    home: Home,
-    topology: Topology,
-    consent: Consent,
-    say: Callable[[str], None],
-    *,
-    may_erase: bool = False,
-    only_warns_of: Collection[str] | None = None,
+    home: Home, topology: Topology, consent: Consent, say: Callable[[str], None], *, may_erase: bool, is_accepted: bool
 ) -> None:
     """Raise `Refused` if a run of a topology that is down would go another way. `say` gets the warnings.
 
-    Without `may_erase`, also refuse a lower `retention` that erases runs. With `only_warns_of`, read only those nodes,
-    and refuse nothing. Under systemd nothing is refused either: nobody can decide, and the other nodes are needed.
+    Without `may_erase`, also refuse a lower `retention` that erases runs. A release that `is_accepted` starts in spite
+    of runs that differ, as after a reboot: these runs are parked, and the other runs and nodes are needed.
     """
-    may_refuse = only_warns_of is None and "NOTIFY_SOCKET" not in os.environ
-    refuses_loss = may_refuse and not may_erase
     losses = []
     for node, instance in workflows_in(topology).items():
-        is_left_out = only_warns_of is not None and node not in only_warns_of
-        if is_left_out or is_named(topology, node, (*consent.adopt, *consent.discard)):
+        if is_named(topology, node, (*consent.adopt, *consent.discard)):
             continue
         verdict = verdict_of_folders(home, topology, instance)
+        hint = f"{command_name()} up --adopt-state {node}"
         if verdict.warning:
             say(verdict.warning)
-        if verdict.loss and (verdict.objection or not refuses_loss):
+        if verdict.loss and (verdict.objection or may_erase):
             say(verdict.loss)  # beside an objection, too: `--adopt-state` would accept both
-        if verdict.loss and refuses_loss:
+        if verdict.loss and not may_erase:
             losses.append(verdict.loss)
+        if verdict.unread and not is_accepted and has_new_code(home, topology, instance):
+            raise Refused(f"nothing was started: {verdict.note}; to start without that check: {hint}")
         if verdict.unread:
             say(verdict.note)
         elif verdict.objection and verdict.only_parked:  # they do nothing until somebody retries them
             say(f"these runs are parked, and cannot go on with this code: {verdict.objection}")
-        elif verdict.objection and not may_refuse:
-            say(f"these runs will be parked{_but_for_arguments(verdict)}: {verdict.objection}")
+        elif verdict.objection and is_accepted:
+            say(f"these runs will be parked: {verdict.objection}")
         elif verdict.objection:
-            hint = f"or let them be parked{_but_for_arguments(verdict)}: {command_name()} up --adopt-state {node}"
-            raise Refused(f"nothing was started: {verdict.objection}; {hint}")
+            raise Refused(f"nothing was started: {verdict.objection}; or let them be parked: {hint}")
     if losses:
         raise Refused(f"nothing was started: {refusal_of_losses(losses, 'up')}")
-
-
-def _but_for_arguments(verdict: RunsVerdict) -> str:
-    """Return the exception for runs that differ only in arguments, which no replay but the check compares."""
-    return " (a run continues if only the arguments of its calls have changed)" if verdict.has_other_arguments else ""
 
 
 def verdict_of_folders(home: Home, topology: Topology, instance: Instance) -> RunsVerdict:

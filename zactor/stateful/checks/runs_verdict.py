@@ -21,7 +21,6 @@ class RunsVerdict(msgspec.Struct, frozen=True):
     warning: str = ""
     only_parked: bool = False
     loss: str = ""
-    has_other_arguments: bool = False  # some runs of the objection differ only in the arguments of a call
 
     def with_damage(self, damage: list[str]) -> RunsVerdict:
         """Return the verdict with a warning that names the damaged blocks whose runs were left out, if any."""

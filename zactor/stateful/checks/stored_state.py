@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -21,7 +21,7 @@ from zactor.kernel.runtime import class_of
 from zactor.plugins import registry
 from zactor.sim.virtual import Virtual
 from zactor.stateful.durable.client import copy_of
-from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, DELETED, RUN_SHAPES, Entries, name_of
+from zactor.stateful.durable.entries import ATTRIBUTES, DELETED, RUN_SHAPES, Entries, name_of
 from zactor.stateful.durable.export import read_copy
 from zactor.stateful.durable.journaled import JournaledActor
 from zactor.stateful.durable.refusals import unhandled_timer_text, unknown_timer_in
@@ -94,21 +94,6 @@ def objection(instance: Instance, copies: dict[str, bytes]) -> str:
         return f"the code of {name} cannot load the node's stored state: {because}{hint_for_timers(name, because)}"
     share = f"{len(refusals):,} of the {len(copies):,} checked entities fail"
     return f"the code of {name} cannot load the stored state of {one_line(f'{name}:{key}')} ({share}): {because}"
-
-
-def warnings_of(instance: Instance, copies: Mapping[str, bytes]) -> list[str]:
-    """Return a warning for the first of these copies whose values the code of a node would leave unread."""
-    kind = registry.find(instance.kind, Path(instance.folder))
-    name = instance.node if instance.sharding else instance.name
-    for key in sorted(copies):
-        entries = read_copy(copies[key])
-        because = warning_of_orphan(kind, entries)
-        if not because and not droppable_fields.is_counting():  # in a return, an unused attribute is one of newer code
-            because = warning_of_rename(kind, entries)
-        if because:
-            address = one_line(f"{name}:{key}") if key else name
-            return [f"{address}: {because}"]
-    return []
 
 
 def refusals_of(instance: Instance, copies: dict[str, bytes]) -> dict[str, str]:
@@ -185,43 +170,66 @@ def hint_for_timers(node: str, because: str) -> str:
 
 
 # --- stored values that new code would open, and then never read
-# - An attribute has a new name, and the class no new `version`. Rename `self.total` to `self.hits`: `hits` gets its
+# - An attribute has a new name, and no `upgrade` names the old one. Rename `self.total` to `self.hits`: `hits` gets its
 #   default, and nobody reads `total`. Each half alone is harmless, since an attribute may be added or left unused. So
-#   only a state with both halves gets a warning. Nobody declares attributes, so the code says which are in use. A class
-#   that hands `self` to other code, as to `setattr`, may use any attribute, and gets no warning.
+#   only a state with both halves is refused. Nobody declares attributes, so the code says which are in use. A class
+#   that hands `self` to other code, as to `setattr`, may use any attribute, and passes.
 # - A keyed actor has become a workflow, or the other way round. Both store entities in the same way, so the node
 #   starts. But a workflow reads no attribute of an actor, and an actor continues no run.
 #
-# Neither is refused: earlier deploys may have left the state so, and unchanged code has to start.
-_ADVICE = "To keep them, put the old class back, and run the new class in a node with a different name"
+# Only new code is refused: earlier deploys may have left the state so, and unchanged code has to start.
+_ADVICE = (
+    "Put the old class back, and run the new class in a node with a different name; or delete them with "
+    "`up --discard-state`"
+)
 
 
-def warning_of_rename(kind: type[Actor], entries: Entries) -> str:
-    """Return why a class seems to have renamed an attribute of this state, or ""."""
-    if not has_defaults(kind) or ATTRIBUTES not in entries.values:
+def objection_to_unread(instance: Instance, copies: Mapping[str, bytes]) -> str:
+    """Return why the code of a node would leave values in some of these copies unread, or ""."""
+    kind = registry.find(instance.kind, Path(instance.folder))
+    name = instance.node if instance.sharding else instance.name
+    states = {key: read_copy(copies[key]) for key in sorted(copies)}
+    stored = {key: _attributes_in(entries) for key, entries in states.items()}
+    anywhere = set().union(*stored.values())
+    for key, entries in states.items():
+        if because := _why_orphaned(kind, entries) or why_renamed(kind, stored[key], anywhere, _deleted_in(entries)):
+            return f"{one_line(f'{name}:{key}') if key else name}: {because}"
+    return ""
+
+
+def _attributes_in(entries: Entries) -> list[str]:
+    return [name for name in split_attributes(entries.values[ATTRIBUTES]) if name != STEPS]
+
+
+def _deleted_in(entries: Entries) -> list[str]:
+    return decode_any(entries.values[DELETED]) if DELETED in entries.values else []
+
+
+def why_renamed(kind: type[Actor], stored: Collection[str], anywhere: Collection[str], deleted: Collection[str]) -> str:
+    """Return why a class seems to have renamed one of the `stored` attributes of a state, or "".
+
+    An attribute that only handlers set is new unless it is stored `anywhere`, in any state of the node.
+    """
+    # In a return, an unused attribute is one of newer code.
+    if not has_attributes(kind) or droppable_fields.is_counting() or (used := used_attributes(kind)) is None:
         return ""
     outline = outline_of(kind)
-    if tuple(entries.values[CLASS]) != (kind.__name__, outline.version):
-        return ""
-    stored = split_attributes(entries.values[ATTRIBUTES])
-    deleted = decode_any(entries.values[DELETED]) if DELETED in entries.values else ()
+    own = (*outline.columns, *outline.tables)
+    unused = [name for name in stored if name not in {*used, *own, *outline.settings}]
     new = [name for name in outline.started if name not in stored and name not in deleted]
-    if not new or (used := used_attributes(kind)) is None:
-        return ""
-    known = {STEPS, *used, *outline.columns, *outline.tables, *outline.settings}
-    unused = [name for name in stored if name not in known]
-    if not unused:
+    new = new or [name for name in own if name not in anywhere and name not in deleted]
+    if not unused or not new:
         return ""
     return (
-        f"{kind.__name__} no longer uses the stored {_listed(unused)}, and {_listed(new)} begins with a default. "
-        "If that is a rename, the old value is still stored; "
-        f"give {kind.__name__} version={outline.version + 1} and an `upgrade` that moves or deletes the old value"
+        f"{kind.__name__} no longer uses the stored {_listed(unused)}, and {_listed(new)} begins with a default, as "
+        f"after a rename; give {kind.__name__} version={outline.version + 1} and an `upgrade` that moves or deletes "
+        "the old value"
     )
 
 
-def has_defaults(kind: type[Actor]) -> bool:
-    """Return whether each start of a class sets an attribute that is stored. A workflow stores none."""
-    return not class_of(kind).is_workflow and bool(outline_of(kind).started)
+def has_attributes(kind: type[Actor]) -> bool:
+    """Return whether a class sets an attribute that is stored. A workflow stores none."""
+    return not class_of(kind).is_workflow and bool(outline_of(kind).columns or outline_of(kind).tables)
 
 
 def _listed(names: list[str]) -> str:
@@ -233,7 +241,7 @@ def may_have_orphans(kind: type[Actor], shared: Iterable[bytes]) -> bool:
     return any((RUN_SHAPES in decode_any(each)) != issubclass(kind, Workflow) for each in shared)
 
 
-def warning_of_orphan(kind: type[Actor], entries: Entries) -> str:
+def _why_orphaned(kind: type[Actor], entries: Entries) -> str:
     """Return why an entity is out of reach for a class, or ""."""
     attributes = entries.values[ATTRIBUTES]
     stored = split_attributes(attributes).keys() - {STEPS}

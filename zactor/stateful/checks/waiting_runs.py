@@ -111,9 +111,7 @@ def verdict_of(instance: Instance, runs: Iterable[StoredRun], ended: Iterable[Ru
 def _verdict(node: str, check: RunCheck, unread: str = "") -> RunsVerdict:
     warning = f"{check.warning()}\n{check.retention.warning()}".strip()
     loss = check.retention.loss()
-    return RunsVerdict(
-        node, check.checked, check.objection(), unread, warning, check.only_parked, loss, check.has_other_arguments
-    )
+    return RunsVerdict(node, check.checked, check.objection(), unread, warning, check.only_parked, loss)
 
 
 def runs_in_rows(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[StoredRun]:

@@ -184,6 +184,8 @@ class Attempt:
 
         Raises:
             Failure: As `Actor.ask` does.
+            OutcomeUnknown: The ask has an `idempotency_key`, and the step was first tried over a day ago. The key may
+                have expired, so nothing is sent.
             Cancelled: The step's node is stopping, and the asked node cannot be reached. Do not catch the exception:
                 the step runs again later.
             RuntimeError: The caller is an `async def`, or you have created this object yourself with `Attempt()`.

@@ -13,7 +13,9 @@ Read `commit`, then `undo`.
 from __future__ import annotations
 
 import contextlib
+import enum
 import functools
+from collections import deque
 from collections.abc import Iterator
 from operator import is_
 from typing import Any
@@ -24,10 +26,11 @@ from zactor.kernel.cell import Cell
 from zactor.message import encode
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, DELETED, ROW, Entries
 from zactor.stateful.durable.opening import OpenedState, read_current
-from zactor.table import Row, Table, changed_rows, is_touched, rows_of, settle, undo
+from zactor.table import Row, Table, changed_rows, is_touched, open_values, rows_of, settle, undo
+from zactor.values.classes import field_names, fields_in, is_mutable
 from zactor.values.codec import PLAIN, decode_any, encoded
 from zactor.values.comparing import same
-from zactor.values.copying import copied
+from zactor.values.copying import copied, is_frozen
 from zactor.values.notes import own_size
 from zactor.values.shapes import is_array
 from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
@@ -63,6 +66,24 @@ def differs(value: object, given: object) -> bool:
 def own_copy(value: object) -> object:
     """Return a setting or a default for one object."""
     return Table(copied(dict(value))) if value.__class__ is Table else copied(value, shares_handles=True)
+
+
+def _mutable_parts(value: object) -> Iterator[object]:
+    """Yield all that can change in place within a value that can be stored, without the rows of tables."""
+    waiting: list[Any] = [value]
+    while waiting:
+        part = waiting.pop()
+        if part.__class__ in _FLAT or isinstance(part, enum.Enum):
+            continue
+        has_fields = field_names(part.__class__) is not None
+        if not is_frozen(part.__class__) if has_fields else is_mutable(part):
+            yield part
+        if has_fields:
+            waiting += fields_in(part).values()
+        elif isinstance(part, dict):
+            waiting += part.values()
+        elif isinstance(part, list | tuple | deque):
+            waiting += part
 
 
 class Attributes:
@@ -174,8 +195,10 @@ class Attributes:
             opened.check_keys(self._tables)
         except Unkeepable as problem:
             raise UserError(f"cannot store the actor's state after the upgrade: {problem}") from None
-        if dropped := opened.migration.dropped():
-            self._actor.log.warning("stored_fields_dropped", fields=dropped)
+        try:
+            opened.migration.check_dropped()
+        except ValueError as problem:
+            raise UserError(f"{type(self._actor).__name__} cannot read its state: {problem}") from None
 
     def _load(self, source: Entries, *, is_upgrade: bool) -> OpenedState:
         kind = type(self._actor)
@@ -227,6 +250,8 @@ class Attributes:
         except (Unkeepable, TooLarge):
             self._name_the_attribute(state)
             raise
+        if self._found:
+            self._check_unshared(state)
         if len(content) > STATE_SIZE_MAX and own_size(content) > STATE_SIZE_MAX:
             size, name = max((own_size(dumps(value, self._number)), name) for name, value in state.items())
             raise TooLarge(
@@ -247,6 +272,24 @@ class Attributes:
             return self._commit_rows(changes) or has_changed
         self._committed_names = _in_order(tuple(own))
         return has_changed
+
+    def _check_unshared(self, state: dict[str, object]) -> None:
+        """Raise `Unkeepable` for an attribute that is a way into a row, since the row would miss its later changes.
+
+        A new row and an attribute may be two values that were only built from the same parts, as of one message.
+        """
+        in_rows: set[int] = set()
+        taken: set[int] = set()  # the rows themselves, and all parts of those that were stored before
+        for value, is_stored in (each for table in self._found.values() for each in open_values(table)):
+            parts = set(map(id, _mutable_parts(value)))
+            in_rows |= parts
+            taken |= parts if is_stored else {id(value)}
+        for name, value in state.items() if in_rows else ():
+            if id(value) in in_rows or not taken.isdisjoint(map(id, _mutable_parts(value))):
+                raise Unkeepable(
+                    f"{type(self._actor).__name__}.{name} shares a value with a row of a Table, and a later change of "
+                    "one would not reach the other: keep the key of the row, or a copy"
+                )
 
     def only_entry(self) -> bytes | None:
         """Return the new content of the entry `ATTRIBUTES`, if a `commit` would change no other entry.

@@ -40,6 +40,7 @@ from zactor.stateful.durable.refusals import newer_state_text
 from zactor.stateful.durable.step_jobs import step_options
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.steps import STEPS, begin_step
+from zactor.stateful.durable.stored_settings import stored_settings
 from zactor.stateful.durable.strikes import CRASH_MARKER, MarkerFile
 from zactor.stateful.durable.timers import Timers
 from zactor.stateful.feeds.feed import Feed, has_current_items
@@ -93,6 +94,7 @@ class DurableContext:
     feed: Feed | None = None  # once it was used: see `feeds.writing.feed_of`
     asker: DurableAsk | None = None  # while the ask of a workflow is handled
     is_asked = False
+    is_kept = False  # the message was stored, so a failure parks it or leaves it parked
     may_refuse = False  # the current message can come again, so the outbox of a keyed node may refuse it
     _large_attributes: LargeAttributes | None = None
     _actor: Any
@@ -170,6 +172,7 @@ class DurableContext:
     # --- starts
     def _create(self, attributes: Attributes, source: Entries) -> None:
         attributes.reset(self._about.defaults)
+        vars(self._actor).update(stored_settings(self._actor, source, self._about.version))
         self.timers.begin_declaring(source)
         self.variables = self.cell.variables.copy()
         if self._about.lent_tensors is None:
@@ -262,7 +265,9 @@ class DurableContext:
             raise Unhandled(f"{name_of(kept)} cannot be read any more: {problem}") from None
         cause = self._kernel.current
         mail = Mail(message, cause.id, cause.cause, cause.root, cause.hlc, sender, None, 0, cause.trace)
+        self.is_kept = True
         _, _, error = self._kernel.run_for(mail, self.handle, self._about.handlers[message.__class__], message)
+        self.is_kept = False
         if error is not None and not isinstance(error, Refused):
             raise error
 

@@ -59,7 +59,7 @@ class IdempotencyKey(NamedTuple):
 
 
 class IdempotencyKeyReused(Refused):
-    """The idempotency key of an ask was used for another message before. The handler did not run."""
+    """The idempotency key of an ask, or the key of a run, was used for another message before. Nothing was done."""
 
     http_status = 422
 

@@ -133,6 +133,7 @@ class StepJob(msgspec.Struct, eq=False):
     target: str = ""
     limit: StepLimit | None = None
     since_ns: int = 0
+    tried_ns: int = 0  # by the wall clock: when an earlier attempt may have begun, or 0
     is_alone: bool = False  # the step outlives the entity `owner`, so an erasure does not cancel the step
     mail: Mail = msgspec.field(default_factory=lambda: NOTHING)  # the cause, from the commit on
     wait: Wait | None = None

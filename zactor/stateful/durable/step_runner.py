@@ -42,6 +42,7 @@ from zactor.message import Message, Ref
 from zactor.stateful.durable.attempt_hooks import HookedFunction, hooks_of
 from zactor.stateful.durable.attempts import KEY_PARAMETER, Attempt, StepAsk, traits_of, with_attempt
 from zactor.stateful.durable.draining import steps_of
+from zactor.stateful.durable.idempotent_answers import LIFETIME_NS
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.durable.lost_steps import HELD, SuspectSteps
 from zactor.stateful.durable.outcomes import stored_value
@@ -378,7 +379,7 @@ class StepRunner:
         traits = traits_of(job.function)
         if traits.attempt_position is not None:
             job.signals = Attempt(job.attempt, job.key)
-            job.signals._asker = functools.partial(begin_ask, self._cell, job.mail)
+            job.signals._asker = functools.partial(begin_ask, self._cell, job.mail, job.tried_ns)
             job.signals._new_emitter = functools.partial(self._new_emitter, job)
             values, named = with_attempt(traits, values, named, job.signals)
         if traits.key_position is not None and KEY_PARAMETER not in named and len(values) <= traits.key_position:
@@ -653,7 +654,13 @@ def _interrupt(job: StepJob, *, is_cancelled: bool = False, is_stopping: bool = 
 
 
 # --- the asks of `Attempt.ask`, which the kernel of the step's own process makes
-def begin_ask(cell: Cell, cause: Mail, ask: StepAsk) -> None:
+_EXPIRED = (
+    "the step was first tried over a day ago, so the idempotency keys of its asks have expired, and a repeated ask "
+    "could take effect twice. If that does no harm, use `workflow retry --repeat-asks`, or ask without a key"
+)
+
+
+def begin_ask(cell: Cell, cause: Mail, tried_ns: int, ask: StepAsk) -> None:
     """Hand an ask to the kernel, from any thread. `cause` keeps the ask in the trace of the step.
 
     A `Client` would need the topology's name and address book, a thread and connections of its own, and does not work
@@ -665,6 +672,9 @@ def begin_ask(cell: Cell, cause: Mail, ask: StepAsk) -> None:
         cause = replace(cause, trace=trace)
 
     def deliver(_items: list[bytes]) -> None:
+        if ask.idempotency_key is not None and tried_ns and cell.kernel.world.wall_ns() >= tried_ns + LIFETIME_NS:
+            ask.settle(None, OutcomeUnknown(f"{type(ask.message).__name__} was not sent: {_EXPIRED}"))
+            return
         background = background_of(cell, "steps")
         background.soon(partial(_find_out, background.cell, cause, ask))
 

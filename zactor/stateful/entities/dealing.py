@@ -27,7 +27,18 @@ from zactor.launchers.backup.forms import SHARDED_SAVES, GivenFiles, PurgeLists,
 from zactor.launchers.state.files import StateSurvey, note_for, states_in
 from zactor.live.cow_snapshot import PIECE_SIZE
 from zactor.stateful.durable import homefiles
-from zactor.stateful.entities.rows import PURGES, Row, UnknownRowKind, deal, is_head, key_in
+from zactor.stateful.entities.rows import (
+    OWN,
+    PURGES,
+    SCHEDULE,
+    Row,
+    UnknownRowKind,
+    deal,
+    is_head,
+    key_in,
+    own_entries,
+    schedule_in,
+)
 from zactor.stateful.entities.shard_files import shard_files, sharded_folders, write_imported
 from zactor.stateful.entities.store import ENTITY
 from zactor.stateful.erasing.purge_list import ListedPurge, PurgedKeys
@@ -225,11 +236,24 @@ def shards_without_majority(state: Path, saved: StateSurvey, absent: Sequence[st
                 yield f"{folders.node}, {problem}"
 
 
+def unsalted_schedules(state: Path, saved: StateSurvey) -> Iterator[str]:
+    """Yield each node of a save that has a schedule without a salt, or whose schedules cannot be read."""
+    for folders in sharded_folders(state, saved):
+        try:
+            entries = own_entries(folders.own_rows(OWN + SCHEDULE.encode()))
+        except Corrupt:
+            entries = None
+        if entries is None or not all(schedule_in(each).salt for each in entries.values()):
+            yield folders.node
+
+
 SAVES = SHARDED_SAVES.provider(
     ShardedSaves(
         deal=DealtSave,
         damaged_shards=damaged_shards,
+        damaged_entities=lambda name, descriptor: shard_files().damaged_entities(name, descriptor),
         shards_without_majority=shards_without_majority,
+        unsalted_schedules=unsalted_schedules,
         purges_in_save=purges_in_save,
         purges_in_state=purges_in_state,
     )

@@ -199,11 +199,15 @@ class OutgoingRow(msgspec.Struct, array_like=True, gc=False):
 
 
 class ScheduleEntry(NamedTuple):
-    """The line of a workflow's schedule, and its next time."""
+    """The line of a workflow's schedule, and its next time.
+
+    The drawn `salt` is a part of the idempotency keys of its runs. An entry of 0.9.0 has none.
+    """
 
     line: str
     zone: str
     due_ns: int
+    salt: str = ""
 
 
 read_head = msgspec.msgpack.Decoder(EntityHead).decode

@@ -40,6 +40,9 @@ class ShardFiles(Protocol):
     def damage_in(self, folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[str]:
         """Yield a text for each shard that has only damaged copies."""
 
+    def damaged_entities(self, name: str, descriptor: int) -> str:
+        """Describe a damaged block of entities in an open snapshot, or return "". Raises `Corrupt` for other damage."""
+
     def write_first_rows(
         self, folder: Path, rows: Iterable[Row], shards: int, deal: Callable[[Row], Iterable[int]]
     ) -> None:

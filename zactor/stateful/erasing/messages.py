@@ -66,6 +66,10 @@ class CheckPurge(Message[PurgeProgress], wire=f"{BUILT_IN}CheckPurge", idempoten
 
 
 class PurgeRecordings(Message[PurgeProgress], wire=f"{BUILT_IN}PurgeRecordings"):
-    """Has a process remove the node's recordings. `stamp` names this purge, and is the caller's time."""
+    """Has a process remove its recordings. `stamp` names this purge, and is the caller's time.
+
+    If it `is_for_all`, the process has those of all other nodes remove theirs, too.
+    """
 
     stamp: int
+    is_for_all: bool = False

@@ -1,4 +1,4 @@
-"""The list of a node's purges, which `list_purges` asks for, so that `restore` can repeat them. Pure.
+"""The list of a node's purges, by which `restore` repeats them. Pure.
 
 A purge adds one row for each key, in the record that purges the key's shard. So the list has the copies of the shard,
 and a save lists exactly the purges that it has had. The rows stay on disk: a shard never reads them.

@@ -115,6 +115,7 @@ class CommandPromise(Promise):
         "number",
         "receiver",
         "step_call",
+        "tried_ns",
         "was_awaited",
         "wires",
     )
@@ -129,6 +130,7 @@ class CommandPromise(Promise):
         self.wires: Collection[str] = ()  # of a `receive`: the wire names of its signals
         self.key = ""  # the idempotency key of a step or an ask
         self.attempt = 1  # of a step: the number of the attempt that runs, or comes next
+        self.tried_ns = 0  # of a step: when it was first tried. With a limit, that is known only after a failure
         self.due_ns = NO_TIME
         self.is_abandoned = False
         self.is_cancelled = False

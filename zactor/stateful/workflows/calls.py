@@ -87,9 +87,9 @@ def new_arguments(subject: T) -> T:
 
         receipt = await self.step(new_arguments(charge), order.cents + fee)
 
-    Each run stores a fingerprint (a hash) of the arguments of its steps. When you deploy, zactor replays the unfinished
-    runs with the new code, and refuses the code if an argument has changed. `new_arguments` turns off this check for
-    one step:
+    Each run stores a fingerprint (a hash) of the arguments of its steps. Each replay compares these fingerprints.
+    If an argument has changed, a deploy refuses the code, and any other replay parks the run. `new_arguments` turns off
+    this check for one step:
 
     - If a run has finished the step, it continues with the result that it got with the old arguments.
     - If the step is unfinished, its next attempt gets the new arguments, and the same idempotency key as before.
@@ -99,8 +99,8 @@ def new_arguments(subject: T) -> T:
 
     After you have deployed, run `zactor state upgrade` to update the stored fingerprints. Then remove the wrapper.
 
-    zactor compares arguments only in this check. Besides the ordinary arguments, the check compares the `self` of a
-    bound method, and the values that a `partial`, a lambda or a closure has captured.
+    Besides the ordinary arguments, the check compares the `self` of a bound method, and the values that a `partial`, a
+    lambda or a closure has captured.
 
     The check ignores the following, so you can change them without `new_arguments`:
 
@@ -112,7 +112,7 @@ def new_arguments(subject: T) -> T:
     - An argument that differs in each replay, such as `time.time()`. zactor finds these by replaying the run again with
       a different `time.time()`.
 
-    A slowly changing value, such as `datetime.now().date()`, is not ignored, so it would fail the check on the next
+    A slowly changing value, such as `datetime.now().date()`, is not ignored, so it would park the run on the next
     day. Compute such a value from `self.wall_ns()` instead.
 
     If an argument is an object such as an API client, and is not a global, the check compares two things:
@@ -232,7 +232,7 @@ class RunCalls:
         place: a former name becomes the present name, and a missing result type is filled in. A different call raises
         nothing here, since `Execution` compares the two commands afterwards. `purpose` decides about the arguments:
 
-        - "run" ignores them.
+        - "run" ignores them. That is for a further trial of a history that was compared already.
         - "check" adds their differences to `changed_arguments`.
         - "rewrite" overwrites `recorded.arguments` with the present fingerprint.
         """

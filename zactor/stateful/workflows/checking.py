@@ -1,25 +1,17 @@
-"""Tries new code on stored runs, without effects: on values, commands and arguments. Pure.
-
-A replay gives a step the recorded result, whatever the arguments are now. So new code could get the result of another
-call, and the check compares fingerprints of the arguments. One comparison would refuse every step that takes a time.
-So a run whose arguments differ is replayed twice, and only a difference that repeats counts.
-"""
+"""Tries new code on stored runs, without effects: on values, commands and arguments. Pure."""
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from zactor.stateful.workflows.arrivals import AnswerArrival, StepArrival, read_arrival, stored_answer
-from zactor.stateful.workflows.calls import AGENT_MODULE, ChangedArguments, ExecutionPlan, RunCalls
 from zactor.stateful.workflows.differences import RunDiffers, UnreadableRun
 from zactor.stateful.workflows.execution import Execution
-from zactor.stateful.workflows.history import ENDED, PARKED, STEP, UNSTARTED
-from zactor.stateful.workflows.instances import new_execution
-from zactor.stateful.workflows.python_marks import THIS_VERSION
+from zactor.stateful.workflows.history import ENDED, PARKED, UNSTARTED
+from zactor.stateful.workflows.replays import replayed
 from zactor.stateful.workflows.retention import RetentionLoss
 from zactor.stateful.workflows.run_state import DIFFERS
 from zactor.stateful.workflows.stored_runs import StoredRun
@@ -34,13 +26,6 @@ if TYPE_CHECKING:
 
 DIFFERENCES_MAX = 5
 """Differences that a refusal names."""
-
-LATER_NS = (400 * 86_400 + 3_723) * 10**9 + 456_789_000
-"""The second replay of a run sees `time.time` so much later that each part of a date differs."""
-
-
-class _OtherArguments(RunDiffers):
-    """A difference that only this check notices, and that parks no run."""
 
 
 class RunCheck:
@@ -110,29 +95,11 @@ class RunCheck:
                 raise UnreadableRun(f"the signal {name} is still queued, but {kind} no longer accepts it. {hint}")
 
     def _replay(self, run: StoredRun, tables: RunTables) -> None:
-        """Raise `RunDiffers`. An argument counts as changed only if a second replay computes the same new value."""
-        calls = self._replayed_calls(run, tables, {})
-        changed = calls.changed_arguments
-        if not changed:
-            return
-        with _later():
-            try:
-                again = self._replayed_calls(run, self._tables_of(run), changed).changed_arguments
-            except RunDiffers:  # the code reads the clock to choose its way
-                again = changed
-        if (differs := other_arguments(changed, again)) is not None:
-            differs.name_pythons(calls.pythons.others)
-            raise differs
-
-    def _replayed_calls(self, run: StoredRun, tables: RunTables, before: dict[int, ChangedArguments]) -> RunCalls:
-        plan = ExecutionPlan("check", before)
-        execution = new_execution(self._entity, f"{self._node}:{run.key}", run.header.nonce, plan)
+        execution = replayed(self._entity, f"{self._node}:{run.key}", run.header.nonce, tables.history)
         try:
-            execution.replay(tables.history)
             _check_waiting_results(execution, tables)
         finally:
             execution.close()
-        return execution.calls
 
     def warning(self) -> str:
         """Return a warning about runs without shapes, which the check cannot judge, or ""."""
@@ -141,11 +108,6 @@ class RunCheck:
         runs = counted(self._unshaped, "run")
         gets = "such runs do not record the fields of their classes, so this check cannot detect a changed class"
         return f"an older zactor has stored {runs} of {self._node}: {gets}"
-
-    @property
-    def has_other_arguments(self) -> bool:
-        """Whether the code gives a call of some run other arguments."""
-        return any(isinstance(differs, _OtherArguments) for _, differs in self._examples.values())
 
     def objection(self) -> str:
         """Return why the code must not run, or ""."""
@@ -199,49 +161,3 @@ def _waiting_results(execution: Execution, tables: RunTables) -> Iterator[tuple[
                 yield number, arrival.message.body
         elif arrival.message.value is not None:  # an answer of a plain type waits as it was sent
             yield number, stored_answer(arrival) or bytes(arrival.message.value.body)
-
-
-def other_arguments(changed: dict[int, ChangedArguments], again: dict[int, ChangedArguments]) -> RunDiffers | None:
-    """Return the first argument that has the same new value in two replays, as a difference."""
-    for number, first in changed.items():
-        digests = again[number].digests if number in again else {}
-        if positions := [position for position, _ in first.digests.items() & digests.items()]:
-            return _difference(first, min(positions))
-    return None
-
-
-def _difference(changed: ChangedArguments, position: int) -> RunDiffers:
-    old = changed.old
-    new = changed.new
-    if new.sort == STEP:
-        what = "other arguments" if changed.digests[position] is None else f"another value as argument {position + 1}"
-        marked = (
-            f"self.step(new_arguments({new.name}), ...)" if new.name.isidentifier() else "new_arguments(lambda: ...)"
-        )
-        if new.function == f"{AGENT_MODULE}.":
-            what = "another prompt or other deps" if new.name.endswith(":model") else what
-            role = "model" if new.name.endswith(":model") else "tool"
-            marked = f"`with {role}_steps(new_arguments=True):` around agent.run"
-        advice = f"to let these runs keep the result that they got with the old arguments, write {marked}"
-    else:
-        what = "other fields"
-        advice = f"to accept the message that these runs have already sent, write new_arguments({new.name}(...))"
-    advice += "; if a setting has changed, keep its old value for these runs"
-    if changed.is_unmarked:
-        way_on = f"call `zactor state upgrade` under the former Python, and then come back to {THIS_VERSION}"
-        advice += f"\nan older zactor stored these runs: if only the version of Python has changed, {way_on}"
-    return _OtherArguments(f"did `{old}`", old.place, f"gives it {what}", new.place, advice=advice)
-
-
-@contextlib.contextmanager
-def _later() -> Iterator[None]:
-    """Move the clock of the module `time`, so that a time in seconds or days differs. This process is thrown away."""
-    wall_ns = time.time_ns
-    wall_s = time.time
-    time.time_ns = lambda: wall_ns() + LATER_NS
-    time.time = lambda: wall_s() + LATER_NS / 1e9
-    try:
-        yield
-    finally:
-        time.time_ns = wall_ns
-        time.time = wall_s

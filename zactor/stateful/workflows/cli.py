@@ -43,8 +43,8 @@ from zactor.stateful.feeds.cli import follow
 from zactor.stateful.limits.cli import pause, resume
 from zactor.stateful.workflows.cli_many import CANCEL, RETRY, ManyRuns, RunAction, has_kept_pause, kept_pause
 from zactor.stateful.workflows.cli_runs import say_no_match, show_run, statuses_of_runs
-from zactor.stateful.workflows.history import PARKED, REFUSED
-from zactor.stateful.workflows.messages import GetResult, ResumeRun, RunStatus
+from zactor.stateful.workflows.history import PARKED, REFUSED, RUNNING
+from zactor.stateful.workflows.messages import GetResult, ResumeRun, RetryFoundRun, RetryRun, RunStatus
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 from zactor.topology.instances import workflows_in
 from zactor.values.phrases import counted
@@ -254,6 +254,9 @@ def retry(
     is_all: Annotated[
         bool, typer.Option("--all", help="Retry all parked and failing runs of the named nodes.")
     ] = False,
+    repeat_asks: Annotated[
+        bool, typer.Option("--repeat-asks", help="Let steps repeat asks whose idempotency keys have expired.")
+    ] = False,
     is_dry_run: DryRunOption = False,
     timeout: TimeoutOption = "30s",
     as_json: JsonOption = False,
@@ -281,10 +284,12 @@ def retry(
     timeout_s = seconds(timeout)
     wanted = selection_of(only, prefix, error, since, until, sql, will_act=True)
 
+    action = RETRY._replace(message=lambda started_us: RetryFoundRun(started_us=started_us, repeats_asks=repeat_asks))
+
     async def work(client: TopologyClient) -> int:
         named = addresses or []
-        if not _names_runs(client, named, wanted, RETRY, is_all=is_all):
-            many = ManyRuns(client, RETRY, timeout_s, as_json=as_json)
+        if not _names_runs(client, named, wanted, action, is_all=is_all):
+            many = ManyRuns(client, action, timeout_s, as_json=as_json)
             return await many.run(_started_nodes(client, named), wanted, is_dry_run=is_dry_run)
         parked: dict[str, str] = {}  # the ids of parked messages, by their runs
         for node in dict.fromkeys(each.partition(":")[0] for each in named):
@@ -292,7 +297,11 @@ def retry(
             parked |= {each.target: each.id for each in found if each.message == ResumeRun.__name__}
         has_failed = False
         for address in dict.fromkeys(named):
-            if not await _retry(client, address, parked.get(address), timeout_s, as_json=as_json, is_dry=is_dry_run):
+            if repeat_asks and not is_dry_run:
+                retried = await client.ask(address, RetryRun(repeats_asks=True), timeout_s)
+                _show(address, retried, as_json)
+                has_failed |= retried.status != RUNNING
+            elif not await _retry(client, address, parked.get(address), timeout_s, as_json=as_json, is_dry=is_dry_run):
                 has_failed = True
         return FAILED if has_failed else OK
 
@@ -321,7 +330,7 @@ def _names_runs(
         if ":" not in each:
             if addresses:
                 _check_node(client, each)
-            which = "parked and failing" if action is RETRY else "running and parked"
+            which = "parked and failing" if action.verb == RETRY.verb else "running and parked"
             ways = f"give a filter such as --error or --sql, or add --all for all {which} runs"
             raise UserError(f"the address of a run needs a key: write {each}:KEY, {ways}")
         _check_run(client, each)
@@ -409,9 +418,9 @@ def check(
     other hosts are copied to this computer for the check. `export kubernetes` reads the runs through kubectl, for at
     most 60 s; that was tested against a stand-in for kubectl.
 
-    In three cases a deploy warns instead of refusing: if it cannot read the runs; under systemd; and if the topology is
-    down and only parked runs would differ from their histories. With `--adopt-state NODE`, or an export with
-    `--offline`, there is no check.
+    New code is also refused if its runs cannot be read. A topology that is down starts with a warning if only parked
+    runs would differ, and with `up --accepted`, which parks the runs that differ. With `--adopt-state NODE`, or an
+    export with `--offline`, there is no check.
     """
     from zactor.stateful.checks.run_files import verdicts_of_file
     from zactor.stateful.checks.trial import try_stopped_workflow, try_workflows  # these bring the simulator along

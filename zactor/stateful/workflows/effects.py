@@ -23,7 +23,7 @@ from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.execution import Execution
 from zactor.stateful.workflows.failing_steps import forced_attempts
-from zactor.stateful.workflows.history import ASK, FORCED, LOSSES, QUEUED, STEP, TELL
+from zactor.stateful.workflows.history import ASK, FORCED, LOSSES, QUEUED, REPEATED, STEP, TELL
 from zactor.stateful.workflows.queued_steps import queue_step, unqueue_step
 from zactor.stateful.workflows.run_state import RunState
 from zactor.topics import Topic
@@ -91,6 +91,7 @@ class RunEffects(msgspec.Struct):
             call.options.timeout_ns,
             limit=call.limit,
             since_ns=since_ns,
+            tried_ns=max(step.tried_ns, run.attributes.get(REPEATED, 0)) if 0 < step.tried_ns < run.now_ns else 0,
             is_last=step.attempt > retries,
         )
         if FEED in context.entries.values:

@@ -405,6 +405,7 @@ class Execution:
                 raise history_full(self.address, f"{ENTRIES_MAX:,} entries")
             self.length += 1
             step.attempt += 1
+        step.tried_ns = step.tried_ns or self.now_ns
         step.due_ns = self.now_ns + pause_ns
         self.in_flight.pop(step, None)
         heapq.heappush(self.times, (step.due_ns, step.number))
@@ -496,6 +497,8 @@ class Execution:
         """Add a command to this turn. If the history is full, the turn ends here."""
         promise = CommandPromise(self, command, self.numbers)
         promise.step_call = step_call
+        if step_call is not None and step_call.limit is None:
+            promise.tried_ns = self.now_ns
         promise.message = message
         promise.receiver = receiver
         promise.wires = wires

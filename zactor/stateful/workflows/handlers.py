@@ -22,7 +22,7 @@ from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.workflows.arrivals import AnswerArrival, StepArrival
 from zactor.stateful.workflows.callers import probe, result_of
 from zactor.stateful.workflows.driver import RunDriver
-from zactor.stateful.workflows.history import UNSTARTED
+from zactor.stateful.workflows.history import REPEATED, UNSTARTED
 from zactor.stateful.workflows.messages import (
     CancelFoundRun,
     CancelRun,
@@ -84,8 +84,11 @@ def _start_scheduled(entity: Workflow, message: StartScheduledRun) -> None:
         note_ignored_start(driver.run.context, driver.run.header, first)
 
 
-def _retry(entity: Workflow, _message: RetryRun | RetryFoundRun) -> RunStatus:
+def _retry(entity: Workflow, message: RetryRun | RetryFoundRun) -> RunStatus:
     driver = RunDriver(entity)
+    if message.repeats_asks:
+        driver.run.check_started()
+        driver.run.attributes[REPEATED] = driver.run.now_ns
     driver.retry()
     return driver.run.status()
 

@@ -33,6 +33,8 @@ LOSSES: Final = "_losses"
 FAILING: Final = "_failing"
 FORCED: Final = "_forced"
 CAUSE: Final = "_cause"
+FIRST: Final = "_first"
+REPEATED: Final = "_repeated"
 
 STEP, ASK, SLEEP, RECEIVE, TELL, PUBLISH, PATCH = range(7)
 """Sorts of commands. The numbers are stored. Up to `ASK` a command has a key, and up to `RECEIVE` a result."""
@@ -101,6 +103,10 @@ class RunAttributes(TypedDict, total=False):
     """The encoded `ForcedAttempts` of the steps whose pauses a retry has ended, by idempotency key."""
     _cause: str
     """The idempotency key of the step or the ask that has parked the run, if a retry repeats that call."""
+    _first: str
+    """The `message_hash` of the first message, unless the history begins with that message at the run's start."""
+    _repeated: int
+    """When an operator has last allowed the steps to repeat asks whose idempotency keys have expired."""
 
 
 class RunCommand(msgspec.Struct, array_like=True, gc=False):

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import functools
 from asyncio import _get_running_loop, _set_running_loop
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
@@ -24,8 +23,6 @@ from zactor.errors import Cancelled, Refused, parked_text
 from zactor.stateful.durable.entries import RUN_SHAPES
 from zactor.stateful.durable.steps import transaction_of
 from zactor.stateful.entities.messages import NoSuchEntity
-from zactor.stateful.workflows.calls import ExecutionPlan
-from zactor.stateful.workflows.checking import other_arguments
 from zactor.stateful.workflows.differences import RunDiffers
 from zactor.stateful.workflows.driver import TURNS_MAX, RunDriver
 from zactor.stateful.workflows.ending import ContinueAsNew
@@ -42,8 +39,8 @@ from zactor.stateful.workflows.history import (
     RunHeader,
     read_header,
 )
-from zactor.stateful.workflows.instances import new_execution
 from zactor.stateful.workflows.messages import RunNotReplayable, RunParked
+from zactor.stateful.workflows.replays import replayed
 from zactor.stateful.workflows.run_values import has_current_shapes
 from zactor.stateful.workflows.run_view import ViewMaker
 from zactor.stateful.workflows.value_migration import readable_history
@@ -94,13 +91,12 @@ def _load(entity: Workflow, context: Entity) -> Execution:
         return context.memory
     shapes = context.entries.values.get(RUN_SHAPES)
     is_current = has_current_shapes(context, shapes)
-    make = functools.partial(new_execution, entity, context.name, header.nonce)
     try:
         rows = readable_history(list(vars(entity)[HISTORY].values()), shapes, is_current=is_current)
         if header.status in ENDED:
-            execution = _replay_ended(make, rows, header.status)
+            execution = _replay_ended(entity, context.name, header, rows)
         else:
-            execution = _replay(make(ExecutionPlan(is_for_queries=True)), rows, [])
+            execution = replayed(entity, context.name, header.nonce, rows, is_for_queries=True)
     except RunDiffers as differs:
         raise RunNotReplayable(
             f"the current code cannot replay {context.name} for a query: the run {differs}"
@@ -129,31 +125,14 @@ def _begin(entity: Workflow, context: Entity) -> RunHeader:
     raise Refused(f"{context.name} keeps continuing as new, and does not wait: ask again")
 
 
-def _replay(execution: Execution, rows: list[bytes], last_rows: list[bytes]) -> Execution:
-    try:
-        execution.replay(rows)
-        execution.replay(last_rows, is_end=True)
-    except BaseException:
-        execution.close()
-        raise
-    return execution
-
-
-def _replay_ended(make: Callable[[ExecutionPlan], Execution], rows: list[bytes], status: str) -> Execution:
-    """Replay an ended run. No deploy has checked this run, so arguments are compared here, as in that check."""
-    execution = make(ExecutionPlan("check", is_for_queries=True))
-    changed = _replay(execution, rows[:-1], rows[-1:]).calls.changed_arguments
-    if changed:  # a second replay tells new arguments from those that differ each time
-        execution.close()
-        execution = make(ExecutionPlan("check", changed, is_for_queries=True))
-        _replay(execution, rows[:-1], rows[-1:])
+def _replay_ended(entity: Workflow, address: str, header: RunHeader, rows: list[bytes]) -> Execution:
+    """Replay an ended run, which has to end in the same way again."""
+    execution = replayed(entity, address, header.nonce, rows[:-1], rows[-1:], is_for_queries=True)
     assert execution.main is not None
     error = execution.main.error
-    differs = other_arguments(changed, execution.calls.changed_arguments)
-    if differs is None and not isinstance(error, _ERRORS_OF_ENDS[status]):
+    if not isinstance(error, _ERRORS_OF_ENDS[header.status]):
         does = "returns" if error is None else f"raises {type(error).__name__}"
-        differs = RunDiffers(f"was {status}", "", does, "" if error is None else execution.place_of(error))
-    if differs is not None:
+        differs = RunDiffers(f"was {header.status}", "", does, "" if error is None else execution.place_of(error))
         execution.close()
         raise differs
     return execution

@@ -11,6 +11,7 @@ from zactor.stateful.workflows.differences import RunDiffers
 from zactor.stateful.workflows.history import HEADER, HISTORY, PARKED, RUNNING, shorten_functions, stored
 from zactor.stateful.workflows.instances import new_execution
 from zactor.stateful.workflows.messages import RewriteRun
+from zactor.stateful.workflows.replays import replayed
 from zactor.stateful.workflows.run_state import RunState
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ def rewrite_run(entity: Workflow, message: RewriteRun) -> bool:
 
 def _rewrite_commands(entity: Workflow, history: MutableMapping[int, bytes], address: str, nonce: str) -> bool:
     """Replay a run, and store the rows that the replay has changed. Return whether there were any."""
+    replayed(entity, address, nonce, list(history.values())).close()  # else a rewrite would hide other arguments
     execution = new_execution(entity, address, nonce, ExecutionPlan("rewrite"))
     try:
         execution.replay(history.values())

@@ -42,9 +42,8 @@ class Schedule:
     idempotency keys as the first time, so the services that they call can detect the duplicates. However, `self.rng`
     gives different numbers, both in the repeated run and in any runs that it starts.
 
-    These idempotency keys depend on the schedule's name, the scheduled time, the key of the run, and the calls that the
-    run makes. So two topologies with the same nodes and code produce the same idempotency keys. If both call the same
-    service, the service may treat the calls of the second topology as duplicates.
+    These idempotency keys depend on the schedule's name, the scheduled time, the calls that the run makes, and a random
+    number that the schedule draws at its first start. Backups keep that number, and two topologies draw different ones.
 
     If you rename a schedule, it counts as a new schedule, and starts its first run at the next scheduled time.
 

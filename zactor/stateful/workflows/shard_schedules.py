@@ -4,8 +4,9 @@ An entity with a timer would be simple, but would show among the runs. So the sh
 lies has an entry with the next time. At that time one record advances the entry, and puts the start into an outbox. So
 each time starts one run, through crashes and failovers.
 
-Invariant: the key of the run, and the idempotency keys of its steps, follow from the name and the due time alone. A
-restored state that repeats a time therefore repeats these keys.
+Invariant: the key of the run, and the idempotency keys of its steps, follow from the name, the due time and the salt of
+the entry. A restored state that repeats a time therefore repeats these keys, and another topology has other keys. An
+entry without a salt gets one only with a time that is still to come, since 0.9.0 may have begun an earlier run.
 """
 
 from __future__ import annotations
@@ -59,6 +60,8 @@ class ShardSchedules:
                 self._store(own, next_time_ns(own.cron, self._world.wall_ns()))
             elif (stored.line, stored.zone) != (own.cron.line, own.cron.zone):  # a missed time of both lines stays due
                 self._store(own, next_time_ns(own.cron, min(self._world.wall_ns(), stored.due_ns - 1)))
+            elif not stored.salt and stored.due_ns > self._world.wall_ns():
+                self._store(own, stored.due_ns)
             if not shard.cell.kernel.is_on_hold:
                 self._look_after(0, name)
 
@@ -83,7 +86,7 @@ class ShardSchedules:
         now_ns = self._world.wall_ns() - STAMP_NS  # the run's `wall_ns` is rounded down, and must not be before `due`
         due_ns = corrected_ns(own.cron, stored.due_ns, now_ns)
         if due_ns <= now_ns:
-            if not self._start(name, last_time_ns(own.cron, due_ns, now_ns)):
+            if not self._start(name, last_time_ns(own.cron, due_ns, now_ns), stored.salt):
                 self._look_after(FULL_NS, name)
                 return
             due_ns = next_time_ns(own.cron, now_ns)
@@ -91,7 +94,7 @@ class ShardSchedules:
             self._store(own, due_ns)
         self._look_after(due_ns - now_ns, name)
 
-    def _start(self, name: str, due_ns: int) -> bool:
+    def _start(self, name: str, due_ns: int, salt: str) -> bool:
         """Put the start of a run into the outbox. Return False if that is full."""
         shard = self._shard
         own = self._own[name]
@@ -100,7 +103,8 @@ class ShardSchedules:
         delivery = shard.shell.delivery
         if delivery.is_full(channel_of(address), 0, 0, slot_of(name)):
             return False
-        start = StartScheduledRun(message=wrapped(with_due(own.message, own.cron, due_ns)), seed=f"{name} {due_ns}")
+        seed = f"{name} {due_ns}{salt}"
+        start = StartScheduledRun(message=wrapped(with_due(own.message, own.cron, due_ns)), seed=seed)
         delivery.add(address, shard.entries.message(start), start, shard.sender(f"{shard.node}:{name}"), slot_of(name))
         shard.hold(self._world.log, "info", shard.cell.name, "run_scheduled", {"schedule": name, "key": key})
         return True
@@ -111,5 +115,9 @@ class ShardSchedules:
 
     def _store(self, own: _OwnSchedule, due_ns: int) -> None:
         shard = self._shard
-        shard.shell.change_entry(own.entry, tuple(rows.ScheduleEntry(own.cron.line, own.cron.zone, due_ns)))
+        stored = self._stored(own)
+        salt = "" if stored is None else stored.salt
+        if not salt and due_ns > self._world.wall_ns() - STAMP_NS:
+            salt = f" {shard.cell.rng().getrandbits(64):x}"
+        shard.shell.change_entry(own.entry, tuple(rows.ScheduleEntry(own.cron.line, own.cron.zone, due_ns, salt)))
         shard.wake()

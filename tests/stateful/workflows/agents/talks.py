@@ -151,5 +151,4 @@ class Talks:
         entity._cell = None
         check = RunCheck("runs", entity)
         check.add(self.stored_run())
-        assert check.has_other_arguments == ("new_arguments=True" in check.objection())
         return check.objection()

@@ -1,0 +1,140 @@
+"""Verifies the checksums of journals and snapshots while a save copies them, so that its nodes can start.
+
+A stream cannot be read again, so each file is checked as its pieces pass. Only the snapshot of a shard has its
+checksums at its end, and goes through a temporary file. Any other file of a node has no checksum that zactor knows.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import tempfile
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
+
+from zactor.errors import Corrupt
+from zactor.launchers.backup.forms import sharded_saves
+from zactor.storage.journal import HEADER, SIGNED, TORN_SIZE_MAX, holds_record, origin_of, scan
+from zactor.storage.length import LENGTH, JournalLength, describe_loss, length_in
+from zactor.storage.statefolder import DURABLE
+
+_NUMBERED = re.compile(r"(journal|snapshot)\.([0-9]+)")
+_OF_A_SHARD = re.compile(r"([^/]+)(/[0-9]+)?/@shards/@([0-9]+)")
+_PUT_ASIDE = re.compile(r"/@shards/@[0-9]+/.*/")
+
+
+class StateVerifier:
+    """Finds damage in the state of some `instances`. Pass each file through `verified`, and then call `faults`.
+
+    `stored` is a state folder that has each file as soon as it has passed, or None for a stream.
+    """
+
+    def __init__(self, instances: Collection[str], stored: Path | None) -> None:
+        self._prefixes = tuple(f"{name}/" for name in (*instances, DURABLE))
+        self._stored = stored
+        self._lengths: dict[str, JournalLength] = {}  # by folder, as are the next three
+        self._sizes: defaultdict[str, dict[str, int]] = defaultdict(dict)  # the whole bytes of each numbered file
+        self._damage: dict[str, str] = {}  # that prevents a start
+        self._lost_rows: dict[str, str] = {}  # damage that costs a copy of a shard only some entities
+
+    def verified(self, path: str, pieces: Iterable[bytes]) -> Iterator[bytes]:
+        """Yield the pieces of a file, and note its damage."""
+        folder, _, name = path.rpartition("/")
+        if not path.startswith(self._prefixes) or _PUT_ASIDE.search(path):
+            yield from pieces
+        elif name == LENGTH:
+            for piece in pieces:
+                self._lengths[folder] = length_in(piece)
+                yield piece
+        elif _OF_A_SHARD.fullmatch(folder) and name.startswith("snapshot.") and _NUMBERED.fullmatch(name):
+            yield from self._blocks(folder, name, pieces)
+        else:
+            yield from self._records(folder, name, pieces)
+
+    def _blocks(self, folder: str, name: str, pieces: Iterable[bytes]) -> Iterator[bytes]:
+        with tempfile.TemporaryFile() if self._stored is None else contextlib.nullcontext() as spool:
+            for piece in pieces:
+                if spool is not None:
+                    spool.write(piece)
+                yield piece
+            with spool or (self._stored / folder / name).open("rb") as file:  # type: ignore[operator]
+                file.flush()
+                self._sizes[folder][name] = os.fstat(file.fileno()).st_size
+                try:
+                    if lost := sharded_saves().damaged_entities(name, file.fileno()):
+                        self._lost_rows[folder] = lost
+                except Corrupt as problem:
+                    self._damage[folder] = str(problem)
+
+    def _records(self, folder: str, name: str, pieces: Iterable[bytes]) -> Iterator[bytes]:
+        """Check a journal, or a file that was written whole and has no places in its records."""
+        is_snapshot = name.startswith("snapshot.") and bool(_NUMBERED.fullmatch(name))
+        is_whole = is_snapshot or (name == "copy" and bool(_OF_A_SHARD.fullmatch(folder)))
+        is_ours = is_whole or bool(_NUMBERED.fullmatch(name))
+        size = 0  # of the valid records
+        rest = b""
+        last = b""
+        for number, piece in enumerate(pieces):
+            yield piece
+            is_ours = is_ours or (number == 0 and _may_have_records(name, piece))
+            if is_ours and len(rest) <= TORN_SIZE_MAX:
+                rest += piece
+                found = scan(rest, None if is_whole else origin_of(name) + size)
+                rest = rest[found.size :]
+                size += found.size
+                last = found.records[-1] if found.records else last
+        if not is_ours:
+            return
+        self._sizes[folder][name] = size
+        is_cut = is_snapshot and not last.startswith(b"e")  # see `replication/snapshots.py`
+        is_damaged = bool(rest or is_cut) if is_whole else holds_record(rest)
+        # `length` sorts before a log's snapshot. Without it or any record, the file is a user's with such a name.
+        if is_damaged and (size or not is_snapshot or folder in self._lengths):
+            self._damage[folder] = f"{name} is damaged at offset {size:,}"
+
+    def faults(self, absent: Collection[str] = ()) -> list[str]:
+        """Describe the damage that no other copy makes up for. The state lacks the `absent` instances."""
+        damage = {folder: text for folder in self._lengths if (text := self._loss_in(folder))} | self._damage
+        faults = [f"{folder}/{text}" for folder, text in damage.items() if not _OF_A_SHARD.fullmatch(folder)]
+        shards: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+        for folder in self._sizes.keys() | damage.keys():
+            if found := _OF_A_SHARD.fullmatch(folder):
+                shards[found[1], found[3]].append(folder)
+        for (node, shard), copies in sorted(shards.items()):
+            broken = sorted(damage.keys() & copies)
+            away = sum(name.partition("/")[0] == node for name in absent)
+            if broken and 2 * (len(broken) + away) >= len(copies) + away:
+                faults.append(f"{node}, shard {shard}: {damage[broken[0]]}")
+            elif self._stored is None and all(each in damage or each in self._lost_rows for each in copies):
+                faults.append(f"{node}, shard {shard}: {self._lost_rows[min(self._lost_rows.keys() & copies)]}")
+        return faults
+
+    @property
+    def has_lost_rows(self) -> bool:
+        """Whether a copy of a shard has damaged entities. `faults` judges these only for a stream."""
+        return bool(self._lost_rows)
+
+    def _loss_in(self, folder: str) -> str:
+        """Describe a missing file or a lost end in a folder with the file `length`, or return ""."""
+        known = self._lengths[folder]
+        sizes = self._sizes[folder]
+        snapshots = [int(found[2]) for found in map(_NUMBERED.fullmatch, sizes) if found and found[1] == "snapshot"]
+        # The journals of durable actors have no snapshot beside them, since each begins with one.
+        first = known.number if folder.startswith(DURABLE) else max(snapshots, default=1)
+        for number in range(first, known.number + 1) if known.size else ():
+            name = f"journal.{number}"
+            if name not in sizes:
+                return f"{name} is missing, or the snapshot that replaces it"
+            if number == known.number and sizes[name] < known.size:
+                return describe_loss(name, sizes[name], known.size)
+        return ""
+
+
+def _may_have_records(name: str, beginning: bytes) -> bool:
+    """Return whether a file is one of zactor's. A user's actor may give its journals any names."""
+    if len(beginning) >= HEADER.size and HEADER.unpack_from(beginning)[1] == origin_of(name):
+        return True
+    is_signed = beginning.startswith(SIGNED, HEADER.size)
+    return is_signed and not scan(beginning).records
