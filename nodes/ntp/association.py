@@ -238,7 +238,7 @@ class Association:
         # In a loop, each of the two clocks would add the other's error to its own, again and again.
         names_us = self._own_reference_id != 0 and response.reference_id == self._own_reference_id
         self.is_loop = asks_us or (response.stratum > 1 and names_us)
-        self._problem = "loop" if self.is_loop else self._check(response)
+        self._problem = "loop" if self.is_loop else self._check(response, near_ns)
         if self._problem:
             self._refused_count += 1
             return self._refuse(self._problem)
@@ -258,11 +258,11 @@ class Association:
             self.last = response
             return self._request(t4, response)
         exchange = shortest(self._interleaved or self._burst)
-        if exchange.delay_ns < -2 * PRECISION_NS or exchange.t4 < exchange.t1:
+        if not exchange.is_possible(PRECISION_NS) or exchange.t4 < exchange.t1:
             return self._refuse("delay")
         return self._accept(response, exchange)
 
-    def _check(self, response: Response) -> str:
+    def _check(self, response: Response, near_ns: int) -> str:
         """Return why a response is refused, or "" (9.2, figure 22).
 
         A kiss-o'-death (7.4) also takes effect: DENY and RSTR end all polls, and RATE doubles the poll interval.
@@ -280,8 +280,16 @@ class Association:
             return f"kiss {kiss}"
         if response.leap == UNSYNCHRONIZED or response.stratum >= STRATUM_MAX:
             return "unsynchronized"
-        if not response.receive or not response.transmit:
+        if (
+            not response.receive
+            or not response.transmit
+            or min(response.root_delay_ns, response.root_dispersion_ns) < 0
+        ):
             return "header"
+        # In the interleaved mode, `transmit` is of the response before, and `receive` is the later time.
+        answered_ns = max(to_ns(response.receive, near_ns), to_ns(response.transmit, near_ns))
+        if response.reference and to_ns(response.reference, near_ns) > answered_ns:
+            return "header"  # the server claims a correction that is still to come
         if _distance_ns(response) > DISTANCE_NS_MAX:
             return "distance"
         return ""

@@ -1,6 +1,9 @@
 """The responses of a time server (RFC 5905, 14, and RFC 9769, 2 for the interleaved mode). No I/O.
 
 A client that asks too often gets one kiss-o'-death, and then no response until the client has slowed down.
+
+Many programs ask from a new UDP port each time, while the clocks of one computer each keep a port of their own. So the
+first request from a port counts as a request of its host, and only later requests count for the port.
 """
 
 from __future__ import annotations
@@ -83,28 +86,30 @@ class Responder:
         as possible for t3. Without a `reference`, the response says that the server does not know the time. `udp` is
         the address for datagrams, which an actor is told.
         """
-        client = self._clients.pop(source, None) or _Client(received_ns)
-        self._clients[source] = client
+        is_new = source not in self._clients
+        client = self._client(source, received_ns)
+        counted = self._client(_host_of(source), received_ns) if is_new else client
         if request.poll != ONCE:
             client.polled_ns = received_ns
             client.reach_ns = (REACH_POLLS * 1_000_000_000) << min(POLL_MAX, max(0, request.poll))
-        if len(self._clients) > CLIENTS_MAX:
-            self._clients.popitem(last=False)
-        if not self._take_token(client, received_ns):
+        if not self._take_token(counted, received_ns):
             self.counts["too often"] += 1
-            if client.is_warned:
+            if counted is not client:
+                del self._clients[source]
+            if counted.is_warned:
                 return None
-            client.is_warned = True
+            counted.is_warned = True
             return _kiss(request, RATE)
-        client.is_warned = False
+        counted.is_warned = False
         self.counts["answered"] += 1
-        is_follow_up = request.origin != 0 and request.origin == client.last_receive
-        previous_transmit = client.last_transmit if is_follow_up else 0  # if known, the response is interleaved
-        client.last_receive = from_ns(received_ns)
-        client.last_transmit = 0
+        is_follow_up = request.origin != 0 and request.origin == counted.last_receive
+        previous_transmit = counted.last_transmit if is_follow_up else 0  # if known, the response is interleaved
+        for each in (client, counted):
+            each.last_receive = from_ns(received_ns)
+            each.last_transmit = 0
         reference = reference or UNKNOWN
         return Response(
-            reference=from_ns(reference.time_ns),
+            reference=from_ns(min(reference.time_ns, received_ns)),  # the clock may have stepped back since
             reference_id=reference.id,
             root_delay_ns=reference.root_delay_ns,
             root_dispersion_ns=reference.root_dispersion_ns,
@@ -121,14 +126,22 @@ class Responder:
 
     def left(self, source: str, response: Response, sent_ns: int) -> None:
         """Note when a response really left, so that the next response can report that time (interleaved mode)."""
-        client = self._clients.get(source)
-        if client is not None and client.last_receive == response.receive:
-            client.last_transmit = from_ns(sent_ns)
+        for client in map(self._clients.get, (source, _host_of(source))):
+            if client is not None and client.last_receive == response.receive:
+                client.last_transmit = from_ns(sent_ns)
 
     def is_asked_by(self, source: str, now_ns: int) -> bool:
         """Return whether a client has polled this server within eight of the client's poll intervals."""
         client = self._clients.get(source)
         return client is not None and now_ns - client.polled_ns < client.reach_ns
+
+    def _client(self, key: str, now_ns: int) -> _Client:
+        """Return the state of a client or of a host, and keep it longest."""
+        client = self._clients.pop(key, None) or _Client(now_ns)
+        self._clients[key] = client
+        if len(self._clients) > CLIENTS_MAX:
+            self._clients.popitem(last=False)
+        return client
 
     def _take_token(self, client: _Client, now_ns: int) -> bool:
         """Refill the client's token bucket, and take a token for a request. Return False if the bucket is empty."""
@@ -139,6 +152,12 @@ class Responder:
             return False
         client.tokens -= 1
         return True
+
+
+def _host_of(source: str) -> str:
+    """Return a UDP address without its port. The name of an actor stays as it is."""
+    host, _, _ = source.rpartition(":")
+    return host or source
 
 
 def _kiss(request: Request, kiss_code: int) -> Response:

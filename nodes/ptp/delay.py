@@ -44,6 +44,8 @@ from zactor.clocks.bounds import DRIFT_PPM, PPM, Exchange, shortest
 
 from .messages import ANY_INTERVAL, Announce, DelayResp, FollowUp, Sync, interval_ns
 
+FOR_SOMEBODY_ELSE = "a Delay_Resp for somebody else (9.5.7)"
+
 BURST_COUNT = 5
 """The number of requests in a row to a master that is an actor. The shortest delay of each path counts."""
 
@@ -53,6 +55,12 @@ BURST_NS = 10_000_000
 ACCURACY_NS = {code: (10 if code % 2 else 25) * 10 ** ((code - 0x1F) // 2) for code in range(0x1F, 0x30)}
 ACCURACY_NS[0x30] = 10_000_000_000
 """A grandmaster's largest error for each clockAccuracy: 10 ns, 25 ns, 100 ns, ... (table 5). Other codes count as 0."""
+
+STAMP_ERROR_NS = 10_000
+"""How wrong a timestamp by software may be. On a very short path, that can make a round trip slightly negative."""
+
+UNBOUNDED = 0x31
+"""The clockAccuracy "worse than 10 s", which gives no bound."""
 
 
 class PtpTimestamps(NamedTuple):
@@ -83,7 +91,8 @@ class _TimedSync(NamedTuple):
 
     t1_ns: int
     t2_ns: int
-    bound_ns: int  # the largest error of t1
+    bound_ns: int  # the largest error of t1 against the grandmaster's time
+    accuracy: int  # the grandmaster's clockAccuracy
     adjustment_ns: int  # was added to t1, and is added to each other timestamp of the master
 
 
@@ -134,8 +143,7 @@ class DelayMechanism:
         adjustment_ns = self._asymmetry_ns - parent.utc_offset_s * 1_000_000_000
         # 11.3: time in transparent clocks is no part of the path, so the `Sync` counts as sent later.
         t1_ns = message.origin_ns + sync.correction_ns + message.correction_ns + adjustment_ns
-        bound_ns = message.bound_ns + ACCURACY_NS.get(parent.accuracy, 0)
-        self._timed_sync = _TimedSync(t1_ns, self._last_sync_came_ns, bound_ns, adjustment_ns)
+        self._timed_sync = _TimedSync(t1_ns, self._last_sync_came_ns, message.bound_ns, parent.accuracy, adjustment_ns)
         return True
 
     def begin_burst(self) -> bool:
@@ -158,10 +166,11 @@ class DelayMechanism:
     def on_delay_resp(self, message: DelayResp, came_ns: int) -> DelayMeasurement | bool:
         """Note t4, the arrival of the `DelayReq` at the master, and return the finished measurement.
 
-        Return True instead if the burst needs another request, and False if the message answers no open request.
+        Return True instead if the burst needs another request, and False if the message is refused.
         """
         sync = self._timed_sync
         if message.sequence != self._open_sequence or sync is None:
+            self._refused[FOR_SOMEBODY_ELSE] += 1
             return False
         self._open_sequence = None
         self._request_interval = message.interval
@@ -172,7 +181,7 @@ class DelayMechanism:
         bound_ns = sync.bound_ns + 2 * drift_ns
         if not message.left_ns:
             # The standard's exchange, over UDP. The slave's own clock has drifted between t2 and t3, too.
-            return DelayMeasurement(self.timestamps.as_exchange(), bound_ns + drift_ns)
+            return self._measured(self.timestamps.as_exchange(), bound_ns + drift_ns, sync.accuracy)
 
         # Beyond the standard: an actor's `DelayResp` says when it left, and so takes the place of the `Sync`. That is
         # more exact, since a `Sync` has to wake the slave's process, which makes the path from the master longer.
@@ -180,4 +189,17 @@ class DelayMechanism:
         self._burst.append(timestamps.as_exchange())
         if len(self._burst) < BURST_COUNT and came_ns - self._burst[0].t1 < BURST_NS:
             return True
-        return DelayMeasurement(shortest(self._burst), bound_ns)
+        return self._measured(shortest(self._burst), bound_ns, sync.accuracy)
+
+    def _measured(self, exchange: Exchange, bound_ns: int, accuracy: int) -> DelayMeasurement | bool:
+        """Return the measurement, or False if it gives no bound of the true time."""
+        if accuracy == UNBOUNDED:
+            self._refused["a grandmaster that may be wrong by more than 10 s (table 5)"] += 1
+            return False
+        # The grandmaster's own error is the same in both timestamps, and so excuses no round trip.
+        if not exchange.is_possible(bound_ns + STAMP_ERROR_NS):
+            self._refused["timestamps or corrections that give a negative round trip"] += 1
+            return False
+        if not exchange.is_possible(bound_ns):
+            bound_ns += 2 * STAMP_ERROR_NS
+        return DelayMeasurement(exchange, bound_ns + ACCURACY_NS.get(accuracy, 0))

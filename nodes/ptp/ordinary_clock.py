@@ -25,7 +25,7 @@ from zactor.sansio.effects import CancelTimer, Effect, Note, Send, SetTimer
 
 from .announce import DefaultDataSet, announcement, data_set
 from .bmca import DataSet, decide, is_better
-from .delay import DelayMeasurement, DelayMechanism, PtpTimestamps
+from .delay import FOR_SOMEBODY_ELSE, DelayMeasurement, DelayMechanism, PtpTimestamps
 from .foreign_master import ForeignMasters
 from .messages import (
     INTERVAL_MAX,
@@ -271,14 +271,13 @@ class OrdinaryClock:
         """As a slave, note t4 (9.5.7). Return the finished measurement, or effects such as the burst's next request."""
         if self._parent_if_sender(message.source, source, message.domain) is None:
             return []
-        if message.requester == self.defaults.identity:
-            result = self._delay_mechanism.on_delay_resp(message, came_ns)
-            if isinstance(result, DelayMeasurement):
-                return result
-            if result:
-                return self._send_delay_req()
-        self.refused["a Delay_Resp for somebody else (9.5.7)"] += 1
-        return []
+        if message.requester != self.defaults.identity:
+            self.refused[FOR_SOMEBODY_ELSE] += 1
+            return []
+        result = self._delay_mechanism.on_delay_resp(message, came_ns)
+        if isinstance(result, DelayMeasurement):
+            return result
+        return self._send_delay_req() if result else []
 
     def on_calibrated(self) -> list[Effect]:
         """Go from UNCALIBRATED to SLAVE, since the actor now follows the master's time."""

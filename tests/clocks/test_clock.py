@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from zactor.clocks.clock import FOREVER_NS, SLEW_PPM, UNSYNCED, Clock, Interval, Lease, Steering
 
 SECOND_NS = 1_000_000_000
@@ -115,3 +117,11 @@ def test_a_lease_ends_earlier_for_its_holder_than_any_clock_says() -> None:
     assert lease.left_ns(1_000) == 10 * SECOND_NS - 1_000_001
     assert lease.left_ns(1_000 + 10 * SECOND_NS - 1_000_001) == 0
     assert lease.left_ns(1_000 + 20 * SECOND_NS) == 0
+
+
+def test_an_interval_does_not_end_before_it_begins() -> None:
+    assert Interval(5, 5, "synced").off_ns(5) == 0
+    with pytest.raises(AssertionError, match="does not end before"):
+        Interval(5, 4, "synced")
+    with pytest.raises(AssertionError, match="does not end before"):
+        Steering(0, 5, 5, 4, 0, 0)

@@ -49,6 +49,10 @@ class Exchange(NamedTuple):
         """The local time in the middle of the exchange, at which `offset_ns` holds."""
         return (self.t1 + self.t4) // 2
 
+    def is_possible(self, error_ns: int) -> bool:
+        """Return whether any paths can give this exchange, if each timestamp of the other clock is so wrong at most."""
+        return self.delay_ns >= -2 * error_ns
+
     def confines(self, error_ns: int) -> tuple[int, int]:
         """Return the lowest and the highest possible offset, if the other clock may itself be wrong by `error_ns`."""
         lowest_ns = self.t3 - self.t4 - error_ns  # if the response took no time

@@ -44,6 +44,9 @@ class Interval(msgspec.Struct, frozen=True, array_like=True, gc=False):
     latest: int
     status: Status
 
+    def __post_init__(self) -> None:
+        assert self.earliest <= self.latest, "an interval does not end before it begins"
+
     def off_ns(self, time_ns: int) -> int:
         """Return how many nanoseconds `time_ns` lies outside the interval.
 
@@ -71,6 +74,9 @@ class Steering(msgspec.Struct, frozen=True):
     latest_ns: int
     frequency_ppb: int
     fresh_ns: int
+
+    def __post_init__(self) -> None:
+        assert self.earliest_ns <= self.latest_ns, "an interval does not end before it begins"
 
     def guess(self, raw_ns: int) -> int:
         """Return the best guess of the time at a time of the raw clock."""
@@ -123,7 +129,7 @@ class Clock:
         self.clocks = clocks
         self.steering: Steering | None = None
         self.changes = 0  # the calls of `steer`, for invariants, which do not see each estimate
-        # Parts of `Steering.interval`, computed in advance so that `now` calls nothing but `raw_ns`.
+        # Parts of `Steering.interval`, computed in advance so that `now` need not call that method.
         self._drift_from_ns = 0
         self._fresh_until_ns = 0
         self._lowest_offset_ns = 0

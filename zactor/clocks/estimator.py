@@ -45,7 +45,7 @@ class Estimator:
         self.frequency = frequency
         self._first_frequency_deviation = 1e-6 if frequency else 2e-4
         self._first_exchanges: list[Exchange] = []  # empty again after the warm-up
-        self._contradicting: list[Exchange] = []  # the last exchanges in a row that were outside the bounds
+        self._contradicting: list[tuple[Exchange, int]] = []  # the last in a row outside the bounds, with errors
         self.is_ready = False
         """Whether the estimator has an estimate. `_start_filters` sets the attributes below."""
         self._filters: FilterBank
@@ -115,12 +115,12 @@ class Estimator:
 
         After `JUMP_COUNT` in a row, assume that a clock has jumped, and start again from these.
         """
-        self._contradicting.append(exchange)
+        self._contradicting.append((exchange, error_ns))
         if len(self._contradicting) < JUMP_COUNT:
             return ""
-        for index, each in enumerate(self._contradicting):
-            self._narrow_or_replace_bounds(each, error_ns, is_first=index == 0)
-        self._start_filters(self._contradicting)
+        for index, (each, its_error_ns) in enumerate(self._contradicting):
+            self._narrow_or_replace_bounds(each, its_error_ns, is_first=index == 0)
+        self._start_filters([each for each, _ in self._contradicting])
         self._contradicting = []
         return "jumped"
 

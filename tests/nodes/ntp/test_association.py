@@ -68,6 +68,8 @@ def test_section_8_an_answer_that_nobody_asked_for_is_dropped() -> None:
         ({"stratum": 16}, "unsynchronized"),
         ({"receive": 0}, "header"),
         ({"transmit": 0}, "header"),
+        ({"reference": from_ns(TIME_NS + SECOND_NS)}, "header"),
+        ({"root_delay_ns": -SECOND_NS}, "header"),
         ({"root_dispersion_ns": 2 * SECOND_NS}, "distance"),
         ({"root_delay_ns": 4 * SECOND_NS}, "distance"),
         ({"transmit": from_ns(TIME_NS + 2 * SECOND_NS)}, "delay"),

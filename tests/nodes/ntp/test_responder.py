@@ -115,3 +115,26 @@ def test_rfc9769_only_the_stamp_of_the_named_response_is_reported() -> None:
     fourth = answer(responder, Request(transmit=4, origin=second.receive, receive=9), at_ns=3_000)
 
     assert (third.origin, fourth.origin) == (3, 4)
+
+
+def test_a_client_that_asks_from_new_ports_is_limited_and_clocks_with_their_own_ports_are_not() -> None:
+    responder = Responder(1)
+    answer(responder, Request(transmit=1), "127.0.0.1:123")
+
+    answers = [answer(responder, Request(transmit=1), f"127.0.0.1:{port}") for port in range(1_000, 1_500)]
+
+    assert [each.stratum for each in answers if each is not None] == [2] * (BURST - 1) + [0]
+    for other in ("127.0.0.1:123", "127.0.0.2:1000"):
+        assert getattr(answer(responder, Request(transmit=1), other), "stratum", 0) == 2
+
+
+def test_rfc9769_the_interleaved_mode_follows_a_client_to_its_next_port() -> None:
+    responder = Responder(10)
+    first = answer(responder, Request(transmit=1), "127.0.0.1:1000")
+    assert first is not None
+    responder.left("127.0.0.1:1000", first, 250)
+
+    second = answer(responder, Request(transmit=2, origin=first.receive, receive=3), "127.0.0.1:1001")
+
+    assert second is not None
+    assert (second.origin, second.transmit) == (3, from_ns(250))

@@ -358,3 +358,29 @@ def test_a_master_tells_each_slave_when_it_was_heard() -> None:
     (answer,) = master.on_delay_req(DelayReq(source=WORSE, sequence=4), "c", 99)
 
     assert answer == Send("c", DelayResp(source=ME, sequence=4, requester=WORSE, received_ns=99, interval=0))
+
+
+@pytest.mark.parametrize(
+    ("of_sync", "of_response", "accuracy", "because"),
+    [
+        (0, 0, 0xFE, ""),
+        (20_000_000, 0, 0xFE, "negative round trip"),
+        (0, 20_000_000, 0xFE, "negative round trip"),
+        (20_000_000, 0, 0x30, "negative round trip"),
+        (0, 0, 0x31, "wrong by more than 10 s"),
+    ],
+)
+def test_an_exchange_that_gives_no_bound_is_refused(
+    of_sync: int, of_response: int, accuracy: int, because: str
+) -> None:
+    found = slave()
+    found.on_announce(announce(BETTER, 3, accuracy=accuracy), "a", SECOND_NS)
+    found.on_sync(Sync(source=BETTER, sequence=1), "a", 1_300)
+    found.on_follow_up(FollowUp(source=BETTER, sequence=1, origin_ns=1_000, correction_ns=of_sync), "a")
+    sequence = asked(found, 2_000)
+    response = DelayResp(source=BETTER, sequence=sequence, requester=ME, received_ns=2_300, correction_ns=of_response)
+
+    result = found.on_delay_resp(response, "a", 2_600)
+
+    assert isinstance(result, DelayMeasurement) == (not because)
+    assert [because in each for each in found.refused] == ([True] if because else [])
