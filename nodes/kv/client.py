@@ -15,8 +15,10 @@ from __future__ import annotations
 import warnings
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Sequence
 from contextlib import closing
-from itertools import groupby
+from itertools import groupby, pairwise
 from typing import Any, Generic, TypeVar
+
+from msgspec.structs import replace
 
 from zactor.errors import Failure, OutcomeUnknown
 from zactor.message import Ref, encode
@@ -182,8 +184,14 @@ class KvClient:
     ) -> AsyncIterator[op.Item]:
         """Yield all items of a range in key order.
 
-        The items are read in pages, and the store may change between two pages. Use `copy` for a consistent view.
+        At the level `linearizable`, all items are of one revision: the whole range is read first, and may raise
+        `Compacted`, as in `copy`. At the other levels, each page is read when it is needed, at its own revision.
         """
+        if level == "linearizable":
+            _, items = await self._copy(key, end, keys_only=keys_only)
+            for item in items:
+                yield replace(item, value=b"") if keys_only else item
+            return
         more = True
         while more:
             page = await self.range(key, end, keys_only=keys_only, level=level)
@@ -199,12 +207,15 @@ class KvClient:
         The range may have any size. Raises `Compacted` if the store changes too much during the read, or if its state
         is deleted in that time.
         """
-        page = await self.range(key, end)
+        return await self._copy(key, end, keys_only=False)
+
+    async def _copy(self, key: bytes, end: bytes | None, *, keys_only: bool) -> tuple[int, list[op.Item]]:
+        page = await self.range(key, end, keys_only=keys_only)
         origin = self._session.origin
         watch = op.WatchFrom(key, end, page.revision + 1)
         items = {item.key: item for item in page.items}
         while page.more:
-            page = await self.range(_key_after(page), end)
+            page = await self.range(_key_after(page), end, keys_only=keys_only)
             items.update({item.key: item for item in page.items})
         if self._session.origin != origin:
             raise begun_anew()
@@ -495,7 +506,7 @@ def _modified(item: op.Item) -> int:
 # The store enforces them while it decodes, and could only say that the request makes no sense. The client's refusal
 # names the limit.
 def check_limits(request: Any) -> None:
-    """Raise `TooMuch` or `NoLease` for an operation, query or watch that exceeds a limit of every store."""
+    """Raise `TooMuch`, `NoLease` or `Conflicting` for an operation, query or watch that no store can take."""
     if isinstance(request, op.Transaction):
         _check_transaction(request)
     elif isinstance(request, op.Grant) and not op.TTL_NS_MIN <= request.ttl_ns <= op.TTL_NS_MAX:
@@ -531,6 +542,16 @@ def _check_transaction(transaction: op.Transaction) -> None:
         )
     for part in (*transaction.conditions, *transaction.success, *transaction.failure):
         _check_fields(part)
+    for steps in (transaction.success, transaction.failure):
+        _check_deletes([step for step in steps if isinstance(step, op.Delete)])
+
+
+def _check_deletes(deletes: list[op.Delete]) -> None:
+    """Refuse deletes whose ranges overlap. The store cannot: it must apply a logged entry as it always has."""
+    ranges = sorted((step for step in deletes if not empty_range(step.key, step.end)), key=lambda step: step.key)
+    for first, second in pairwise(ranges):
+        if op.is_in(second.key, first.key, first.end):
+            raise op.Conflicting(f"two deletes of the transaction overlap at {second.key!r}; merge them into one")
 
 
 def _check_fields(request: Any) -> None:

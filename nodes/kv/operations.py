@@ -241,8 +241,8 @@ Step: TypeAlias = Put | Delete | Get | Range | Oldest | Newest
 class Transaction(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
     """Do `success` if all conditions hold, else `failure`, atomically and in one revision. Answer: `Done`.
 
-    Conditions, queries and previous values see the state before the transaction. Raises `Conflicting`, and the
-    refusals of the steps. After a refusal nothing has changed.
+    Conditions, queries and previous values see the state before the transaction. Raises `Conflicting` if two steps
+    may change the same key, and the refusals of the steps. After a refusal nothing has changed.
     """
 
     conditions: Annotated[tuple[Condition, ...], msgspec.Meta(max_length=CONDITIONS_MAX)] = ()

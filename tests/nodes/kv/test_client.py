@@ -92,19 +92,55 @@ def test_a_copy_of_many_pages_is_of_one_revision(virtual: Stage, monkeypatch: py
     Town(virtual).run(script)
 
 
+@pytest.mark.parametrize("keys_only", [False, True])
+def test_a_linearizable_scan_is_of_one_revision(virtual: Stage, monkeypatch: pytest.MonkeyPatch, keys_only) -> None:
+    monkeypatch.setattr(op, "PAGE_KEYS_MAX", 3)
+
+    async def script(client: KvClient) -> None:
+        for number in range(5):
+            await client.put(b"%d" % number, b"before")
+        monkeypatch.setattr(client, "range", Between(client))
+        found = {item.key: item.value async for item in client.scan(b"", b"", keys_only=keys_only)}
+        wanted = {b"0": b"before", b"1": b"after", b"3": b"before", b"4": b"before", b"9x": b"new"}
+        assert found == (dict.fromkeys(wanted, b"") if keys_only else wanted)
+
+    Town(virtual).run(script)
+
+
+@pytest.mark.parametrize(
+    "deletes",
+    [
+        (op.Delete(b"a"), op.Delete(b"a")),
+        (op.Delete(b"b"), op.Delete(b"a", b"c")),
+        (op.Delete(b"a", b"c", limit=1), op.Delete(b"a", b"c", limit=1)),
+        (op.Delete(b"z"), op.Delete(b"m", b"b"), op.Delete(b"a", b"")),
+    ],
+)
+def test_deletes_that_overlap_are_refused_before_they_are_sent(virtual: Stage, deletes: tuple[op.Delete, ...]) -> None:
+    async def script(client: KvClient) -> None:
+        written = await client.put(b"a", b"")
+        for outcome in ("success", "failure"):
+            with pytest.raises(op.Conflicting, match="two deletes of the transaction overlap"):
+                await client.transaction(**{outcome: deletes})
+        done = await client.transaction(success=[op.Delete(b"b"), op.Delete(b"a", b"b")], failure=[op.Delete(b"a")])
+        assert (done.revision, [each.count for each in done.answers]) == (written.revision + 1, [0, 1])
+
+    Town(virtual).run(script)
+
+
 class Between:
     """Before the last page: one key of the first page changes, one goes away, and there is a new one."""
 
     def __init__(self, client: KvClient) -> None:
         self._client, self._range, self._pages = client, client.range, 0
 
-    async def __call__(self, key: bytes, end: bytes | None = None) -> op.Page:
+    async def __call__(self, key: bytes, end: bytes | None = None, **options: Any) -> op.Page:
         self._pages += 1
         if self._pages == 2:
             await self._client.put(b"1", b"after")
             await self._client.delete(b"2")
             await self._client.put(b"9x", b"new")
-        return await self._range(key, end)
+        return await self._range(key, end, **options)
 
 
 # --- watches
