@@ -38,6 +38,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
     - `phase1`, `phase2`: How many acceptors make a quorum in each phase. The default, 0, means a majority.
     """
 
+    peers: Refs[Said] = link(overflow="drop", own=True, follow=True)
     machine: MachineName
 
     @property
@@ -82,6 +83,7 @@ class Replica(PaxosPeer):
 
     is_acceptor: ClassVar[bool] = False
 
+    peers: Refs[Said] = link(overflow="drop", follow=True)
     acceptors: Refs[Said] = link(overflow="drop", follow=True)
 
     @property

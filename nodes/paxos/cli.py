@@ -162,7 +162,7 @@ def recover(
     """
 
     async def work(client: TopologyClient) -> int:
-        return OK if await recover_peer(await _admin(client, flags), peer, yes=yes) else FAILED
+        return OK if await recover_peer(await _admin(client, flags), peer, client, yes=yes) else FAILED
 
     _run(work, flags)
 

@@ -192,8 +192,10 @@ class RaftPeer(ServingMember[Raft]):
         if isinstance(message, RequestVote) and (reason := self._member_parts.peering.objection(sender)):
             raft.note_vote(sender, message, reason)
             return
-        if isinstance(message, TimeoutNow) and (self.saving.is_full or self.sessions.guard.halt is not None):
-            return  # it could not save the new term, or could not serve clients
+        if isinstance(message, TimeoutNow):
+            guard = self.sessions.guard
+            if self.saving.is_full or guard.halt is not None or guard.is_outvoted:
+                return  # it could not save the new term, or could not serve clients
         if message.__class__ in _HEARTBEATS and (reports := message.digests):
             self._member_parts.digests.comparison.hear(reports)
         raft.receive(self._identity_of(raft, sender), message, self.now_ns())

@@ -197,8 +197,8 @@ def recover(peer: PeerArgument, yes: YesOption = False, flags: RaftFlags = ONLY)
     own data.
     """
 
-    async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
-        return OK if await recover_peer(operator, peer, yes=yes) else FAILED
+    async def work(operator: RaftAdmin, client: TopologyClient) -> int:
+        return OK if await recover_peer(operator, peer, client, yes=yes) else FAILED
 
     _run(work, flags)
 
@@ -207,7 +207,7 @@ def _print_members(members: Members) -> None:
     typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
 
 
-def _run(work: Callable[[RaftAdmin, AsyncClient], Coroutine[object, object, int | None]], flags: RaftFlags) -> None:
+def _run(work: Callable[[RaftAdmin, TopologyClient], Coroutine[object, object, int | None]], flags: RaftFlags) -> None:
     """Join the topology, call `work` with the group, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 

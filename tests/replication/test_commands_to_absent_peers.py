@@ -47,7 +47,7 @@ class Operator(Actor):
             if message.word == "reconfigure":
                 await paxos.find_leader()
                 return " ".join(await paxos.reconfigure(message.node.split()))
-            return str(await recover_peer(raft, message.node, yes=True))
+            return str(await recover_peer(raft, message.node, self, yes=True))
         except Failure as error:
             return f"failed: {error}"
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import importlib
 import itertools
-import random
 import sys
 import threading
-import zlib
 from collections import deque
 from contextlib import nullcontext
 from decimal import Decimal
 
 import pytest
 
+from nodes.paxos.messages import Resign
+from nodes.raft.messages import Transfer
 from tests.nodes.raft.peers import Peers
 from tests.replication import groups
 from tests.replication.machines import Group, Repair, Repairer, Tally, both
@@ -25,7 +25,7 @@ from zactor.plugins.machines import code_of
 from zactor.replication.admin import CHANGE_S
 from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
 from zactor.replication.fingerprints import fingerprint
-from zactor.replication.messages import Unavailable
+from zactor.replication.messages import OpenSession, Query, Unavailable
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly
@@ -92,7 +92,7 @@ def test_a_difference_ends_when_the_states_are_equal_again():
         (["X", "X", "a"], None, (("p0", "p1"), True)),
         (["X", "X", " "], None, (("p0", "p1"), False)),
         (["X", "X", "X", "a"], (("p0", "p1", "p2"), False), (("p0", "p1", "p2"), False)),
-        (["X", "Y", "Z", "a"], None, None),
+        (["X", "Y", "Z", "a"], None, (("p0", "p1", "p2"), True)),
         ([" ", " "], None, None),
     ],
 )
@@ -137,7 +137,7 @@ def test_only_equal_fingerprints_show_that_a_digest_is_unstable(own, other, is_u
 # --- groups
 @both
 @pytest.mark.parametrize("is_busy", [False, True], ids=["quiet", "busy"])
-def test_a_peer_that_differs_is_degraded_and_goes_on(group_of, kind, is_busy):
+def test_a_peer_that_differs_answers_nothing_and_still_counts_in_quorums(group_of, kind, is_busy):
     group = group_of(kind, Tally)
     group.do(b"1")
     group.stage.run(3.0)
@@ -155,8 +155,14 @@ def test_a_peer_that_differs_is_degraded_and_goes_on(group_of, kind, is_busy):
     assert [each.what for each in group.stage._account._account] == [f"{odd} logged state_differs"]
     assert event["first_index"] == agreed + 1 <= event["last_index"] <= agreed + 7
     assert f"repair {odd}" in group.status(odd).trouble
+    for level in ("linearizable", "eventual"):
+        with pytest.raises(Unavailable, match="its state differs"):
+            group.stage.ask(odd, Query(body=b"", level=level))
     group.stage.kill(group.followers()[1], stay=True)
-    assert group.do(b"0"), "it still counts in quorums"
+    for _ in range(10):
+        assert group.do(b"0"), "the absence of the third peer makes no tie"
+        group.stage.run(1.0)
+    assert not group.peers.peer(odd).is_serving
 
 
 @both
@@ -167,6 +173,14 @@ def test_peers_that_all_differ_are_repaired_for_good(group_of, kind):
     group.stage.run(7.0)
     assert group.degraded() == group.names
     leader = group.peers.leader()
+    for request in (Query(body=b""), OpenSession()):
+        with pytest.raises(Unavailable, match="no state has a majority"):
+            group.stage.ask(leader, request)
+    former = leader
+    group.stage.ask(leader, Transfer() if kind is Peers else Resign())
+    group.stage.run(2.0)
+    leader = group.peers.leader()
+    assert leader != former
     kept = group.hosted(leader).sum
 
     for name in group.followers():
@@ -181,7 +195,7 @@ def test_peers_that_all_differ_are_repaired_for_good(group_of, kind):
 
 
 @both
-def test_a_leader_that_differs_hands_over_for_its_repair(group_of, kind):
+def test_a_leader_that_differs_steps_down_and_is_repaired(group_of, kind):
     group = group_of(kind, Tally)
     group.stage.allow_failures("state_differs")
     group.do(b"1")
@@ -190,8 +204,9 @@ def test_a_leader_that_differs_hands_over_for_its_repair(group_of, kind):
     group.do(b"1")
     group.stage.run(4.0)
 
+    assert (group.peers.leader() != leader, group.query(b"")) == (True, b"2")
     with pytest.raises(Refused, match="needs no repair"):
-        group.repair(group.followers()[0])
+        group.repair(group.peers.leader())
     assert group.repair(leader) != leader
     assert (group.sums(), group.degraded()) == ([2] * 3, [])
 
@@ -301,46 +316,6 @@ def test_an_unstable_digest_is_no_difference_and_no_failed_restore(group_of, kin
     group.stage.run(5.0)
 
     assert (group.do(b"1"), group.degraded(), group.stage.logged("state_differs")) == (b"2", [], [])
-
-
-class Members(Tally):
-    """Has no fingerprint, and writes its set in another order in each process."""
-
-    orders = itertools.count()
-
-    def __init__(self):
-        self.lock = threading.Lock()
-        self.members = set()
-        self.order = next(self.orders)
-
-    def add(self, body):
-        self.members.update(f"user {number}" for number in range(int(body)))
-        return b"%d" % len(self.members)
-
-    def _listed(self):
-        return " + ".join(random.Random(self.order).sample(sorted(self.members), len(self.members))).encode()
-
-    def snapshot(self):
-        return zlib.compress(self._listed())
-
-    def restore(self, parts):
-        self.members = set(zlib.decompress(b"".join(parts)).decode().split(" + "))
-
-    def digest(self):
-        return zlib.crc32(self._listed())
-
-
-@pytest.mark.parametrize("loses_state", [False, True])
-def test_a_compressed_set_in_another_order_is_no_failed_restore(group_of, loses_state):
-    methods = {"restore": lambda self, parts: None} if loses_state else {}
-    group = group_of(Peers, type("Mine", (Members,), methods), count=1)
-    group.do(b"200")
-    group.snapshot("kv/0")
-
-    group.restart()
-
-    assert bool(group.stage.logged("machine_halted")) == loses_state
-    assert bool(group.stage.logged("snapshot_unchecked")) != loses_state
 
 
 def holding(value):

@@ -33,7 +33,7 @@ class Member:
         self.pace = SimpleNamespace(delays_election=ignore, should_hand_over=ignore, on_election=ignore)
         self.saving = SimpleNamespace(is_full=False, pace=self.pace)
         self.regrouping = SimpleNamespace(is_alone=False)
-        self.guard = SimpleNamespace(halt=None)
+        self.guard = SimpleNamespace(halt=None, is_outvoted=False, distrust="")
         self.founding = SimpleNamespace(doubt=None)
         self.snapshotter = SimpleNamespace(is_installing=False)
         service = SimpleNamespace(
@@ -97,12 +97,13 @@ def test_a_tick_that_is_over_a_heartbeat_late_lets_the_mail_in_once(late_ns: int
 
 
 @pytest.mark.parametrize("leads", [False, True], ids=["follower", "leader"])
-@pytest.mark.parametrize("obstacle", ["halt", "full disk", "doubt", "slow disk"])
+@pytest.mark.parametrize("obstacle", ["halt", "outvoted", "full disk", "doubt", "slow disk"])
 def test_a_follower_that_must_not_lead_gets_no_tick_until_that_ends(obstacle: str, leads: bool) -> None:
     member = Member()
     member.core.leadership = object() if leads else None
     holder, name, value = {
         "halt": (member.guard, "halt", RuntimeError()),
+        "outvoted": (member.guard, "is_outvoted", True),
         "full disk": (member.saving, "is_full", True),
         "doubt": (member.founding, "doubt", object()),
         "slow disk": (member.pace, "delays_election", lambda _now_ns: True),

@@ -44,6 +44,8 @@ def report_like_leader(group, *shifts: int) -> None:
     for peer, shift in zip(group.played, shifts, strict=True):
         digest = replace(last, digest=last.digest + shift, fingerprint=last.fingerprint + shift)
         peer.reports = (DigestReport(peer.ref.name, own.code, (digest,)),)
+        if not group.me.is_serving:  # it sends no heartbeats that the peer could answer
+            group.me._member_parts.digests.comparison.hear(peer.reports)
     group.run(1.0)
 
 
@@ -166,32 +168,13 @@ def with_lock(self) -> None:
     self.lock = threading.Lock()
 
 
-def with_lock_and_set(self) -> None:
-    with_lock(self)
-    self.names = set()
-
-
-def with_set(self) -> None:
-    self.sum = 0
-    self.names = set()
-
-
 def restore_one_more(self, parts) -> None:
     self.sum = int(b"".join(parts)) + 1
 
 
-def growing(size: int) -> dict[str, object]:
-    """Return the methods of a machine with a set, whose snapshot of 16 bytes is `size` bytes longer after a restore."""
-    return {
-        "__init__": with_lock_and_set,
-        "restore": restore_one_more,
-        "snapshot": lambda self: [(b"%d" % self.sum).rjust(16 + size * (self.sum - 5))],
-    }
-
-
 FORGETFUL = {"snapshot": lambda self: [b"0"]}
 UNSTABLE = {"digest": lambda self: self.sum + id(self)}
-EVENTS = ("machine_halted", "snapshot_incomplete", "snapshot_unchecked", "digest_unstable")
+EVENTS = ("machine_halted", "digest_unstable")
 
 
 @pytest.mark.parametrize(
@@ -202,20 +185,16 @@ EVENTS = ("machine_halted", "snapshot_incomplete", "snapshot_unchecked", "digest
         ({"digest": lambda self: 1 // self.sum, **FORGETFUL}, None),
         ({"digest": lambda self: 1 // (5 - self.sum), **FORGETFUL}, None),
         (UNSTABLE, "digest_unstable"),
-        (FORGETFUL, "snapshot_incomplete"),
-        ({"__init__": with_lock, **FORGETFUL}, "snapshot_unchecked"),
-        ({"add": lambda self, body: with_lock(self) or Tally.add(self, body), **FORGETFUL}, "snapshot_unchecked"),
-        ({"restore": lambda self, parts: with_lock(self), **FORGETFUL}, "snapshot_unchecked"),
+        (FORGETFUL, "machine_halted"),
+        ({"__init__": with_lock, **FORGETFUL}, "machine_halted"),
+        ({"add": lambda self, body: with_lock(self) or Tally.add(self, body), **FORGETFUL}, "machine_halted"),
+        ({"restore": lambda self, parts: with_lock(self), **FORGETFUL}, "machine_halted"),
         ({"restore": restore_one_more}, "machine_halted"),
-        ({"restore": restore_one_more, "__init__": with_set}, "machine_halted"),
         ({"restore": restore_one_more, "__init__": with_lock}, "machine_halted"),
-        ({"restore": restore_one_more, "__init__": with_lock_and_set}, "snapshot_unchecked"),
-        (growing(2), "snapshot_unchecked"),
-        (growing(3), "machine_halted"),
         ({"restore": lambda self, parts: None, "snapshot": lambda self: [b"%d" % (1 // self.sum)]}, "machine_halted"),
     ],
 )
-def test_a_restored_state_with_another_digest_halts_only_if_restore_is_surely_wrong(group_of, methods, event):
+def test_a_restored_state_with_another_digest_halts_unless_its_attributes_are_the_saved_ones(group_of, methods, event):
     group = group_of(tally(**methods), count=1)
     group.allow_failures((RuntimeError, ZeroDivisionError))  # of the digests that fail
     group.lead()
@@ -228,7 +207,7 @@ def test_a_restored_state_with_another_digest_halts_only_if_restore_is_surely_wr
     assert group.me.hosted is not before
     assert [name for name in EVENTS if group.logged(name)] == ([event] if event else [])
     status = group.ask(ME, raft.Status())
-    assert status.machine_state == {"machine_halted": "halted", "snapshot_incomplete": "differs"}.get(event, "")
+    assert status.machine_state == ("halted" if event == "machine_halted" else "")
     if event == "machine_halted":
         assert group.logged(event)[0]["at"] == "a snapshot"
         assert status.trouble.startswith("it has halted at the snapshot up to entry 3: Mine.restore did not bring back")

@@ -8,7 +8,7 @@ from collections import OrderedDict, deque
 import pytest
 
 from zactor.replication import fingerprints
-from zactor.replication.fingerprints import fingerprint, invites_unstable_digest
+from zactor.replication.fingerprints import fingerprint
 
 
 def machine(of_class: dict[str, object] | None = None, **attributes: object) -> object:
@@ -75,9 +75,3 @@ def test_a_machine_that_is_too_large_has_no_fingerprint(monkeypatch, value_of):
     monkeypatch.setattr(fingerprints, "WALKED_SIZE_MAX", 20_000)
 
     assert [fingerprint(machine(held=value_of(size))) is None for size in (10_000, 20_000)] == [False, True]
-
-
-def test_a_set_or_a_call_of_hash_invites_an_unstable_digest():
-    machines = [machine(a={1}), machine(a=frozenset()), machine({"digest": lambda self: hash(self.a)}), machine(a=[1])]
-
-    assert [invites_unstable_digest(each) for each in machines] == [True, True, True, False]

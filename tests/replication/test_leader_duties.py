@@ -118,7 +118,7 @@ def test_a_leader_that_differs_from_most_peers_repairs_nobody(show_of) -> None:
     show.hears(show.first, raft.HeartbeatReply(term=1, round=1, digests=reports))
     show.stage.run(0.6)
 
-    with pytest.raises(Refused, match="the leader kv/0 has also diverged from the majority"):
+    with pytest.raises(Refused, match="kv/0: its state differs from that of kv/1, kv/2"):
         show.ask(PrepareRepair(node="kv/2"))
 
 

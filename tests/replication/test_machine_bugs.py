@@ -9,6 +9,7 @@ from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Await, Peers, Unknown
 from tests.replication.machines import Group, Tally, both
 from zactor import Entry, Refused, UserError
+from zactor.errors import Corrupt
 from zactor.replication.machine_guard import PART_SIZE_MAX, MachineBug, MachineGuard
 from zactor.replication.messages import MachineFailed, Query, Submit, Unavailable
 from zactor.replication.session_records import encode_change, encode_open
@@ -316,13 +317,41 @@ def test_a_restore_that_does_not_replace_the_state_halts_at_the_leaders_snapshot
 
 def test_a_snapshot_that_leaves_something_out_is_named(group_of):
     group = group_of(Peers, tally_with(snapshot=lambda self: [b"0"]), count=1)
-    group.stage.allow_failures("snapshot_incomplete")
+    group.stage.allow_failures(MachineBug)
     group.do(b"5")
     group.snapshot("kv/0")
 
     group.restart()
 
-    assert "Mine.snapshot leaves out" in group.warnings("kv/0")["state_differs"]
+    assert "snapshot or restore leaves something out" in group.status("kv/0").trouble
+    with pytest.raises(Unavailable):
+        group.stage.ask("kv/0", Query(body=b"", level="eventual"))
+
+
+def refuse_halfway(self, parts):
+    self.sum = 7
+    raise Corrupt("this format is unknown")
+
+
+@both
+@pytest.mark.parametrize("part", ["machine", "sessions"])
+def test_a_peer_whose_snapshot_is_refused_as_corrupt_answers_nothing(group_of, monkeypatch, kind, part):
+    group = group_of(kind, tally_with(restore=refuse_halfway), snapshot_bytes=500, keep_bytes=0)
+    if part == "sessions":
+        monkeypatch.setattr(Sessions, "restore", refuse_halfway)
+    group.stage.allow_failures(Corrupt)
+    group.do(b"5")
+    late = group.followers()[0]
+    group.stage.kill(late, stay=True)
+    for _ in range(30):
+        group.do(b"1")
+    group.stage.start(late)
+    group.stage.run(1.5)
+
+    for level in ("linearizable", "eventual"):
+        with pytest.raises(Unavailable, match="this format is unknown"):
+            group.stage.ask(late, Query(body=b"", level=level))
+    assert (group.degraded(), group.do(b"1")) == ([late], b"36")
 
 
 def test_the_digest_of_other_code_is_not_checked(group_of):

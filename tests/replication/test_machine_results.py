@@ -189,7 +189,7 @@ def test_a_snapshot_carries_its_seal_and_the_lag_of_the_clock(seal: Seal | None,
     restored = Sessions(Tally())
     restored.behind_ns = 9
     seals: list[Any] = []
-    restored.guard.check_restores_by(lambda found, _sum: seals.append(found))
+    restored.guard.check_restores_by(seals.append)
 
     restored.restore(sessions.snapshot(seal))
 

@@ -40,11 +40,12 @@ class Member:
     has_group = True
     is_outdated = False
     applied = 0
+    own_name = "a"
     election_timeout = S
     ref = SimpleNamespace(name="a")
     log = SimpleNamespace(info=ignore, warning=ignore, error=ignore)
-    regrouping = SimpleNamespace(voters="abc")
-    service = SimpleNamespace(sessions=SimpleNamespace(guard=SimpleNamespace(halt=None)))
+    regrouping = SimpleNamespace(voters="abc", members={*"abc"})
+    service = SimpleNamespace(sessions=SimpleNamespace(guard=SimpleNamespace(halt=None, distrust="")))
 
     def __init__(self) -> None:
         self.disk = StepDisk()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
@@ -12,7 +12,7 @@ import typer
 
 from zactor.cli.common import find_running, say
 from zactor.clients.topology_client import TopologyClient as TopologyClient
-from zactor.errors import AskTimeout, Failure, Refused
+from zactor.errors import AskTimeout, Failure, Refused, UserError, ZactorError
 from zactor.home.folders import Home
 from zactor.replication.messages import Unavailable
 
@@ -20,6 +20,9 @@ A = TypeVar("A")
 
 LOOK_S = 0.1
 """Seconds between two checks whether an answer has come."""
+
+KILL_S = 5.0
+"""Seconds to wait for the end of a process that a recovery has left behind. On a silent host, it ends later."""
 
 SPARE_S = 0.5
 """Seconds beyond a timeout in which a client may report its own, more exact failure."""
@@ -85,6 +88,23 @@ async def while_answered(client: TopologyClient, timeout_s: float) -> AsyncItera
             raise
         causes = "the processes are paused, busy or unreachable; if you asked for a change, it may still take effect"
         raise AskTimeout(f"no answer came for {timeout_s:g} s: {causes}") from None
+
+
+def leave_behind(client: TopologyClient, actors: Sequence[str]) -> None:
+    """Tell the launcher that a recovery has left these actors behind, so that they never serve their old state again.
+
+    Raises `UserError`. An actor that does not run now needs no kill, so the outcome has nothing to report.
+    """
+    from zactor.launchers.control import LeaveBehind, ask_launcher  # slow to import, and rarely needed
+
+    try:
+        if actors:
+            ask_launcher(client.home, LeaveBehind(tuple(actors), KILL_S))
+    except ZactorError as problem:
+        raise UserError(
+            f"the recovery is done, but the launcher has not noted it: {problem}. Keep {', '.join(actors)} stopped "
+            "whenever the recovered state is out of their reach, or they may confirm changes that are lost"
+        ) from None
 
 
 def run(

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeAlias, TypeVar
 import typer
 
 from zactor.cli.common import print_json, print_table
-from zactor.errors import Failure
+from zactor.errors import Failure, Refused
 from zactor.message import Ref
 from zactor.plugins import registry
 from zactor.replication.admin import STATUS_S, GroupAdmin, is_silence
+from zactor.replication.membership import GROUP_LINKS
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient
@@ -126,15 +127,22 @@ async def repair_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:
     return True
 
 
-async def recover_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:
+async def recover_peer(admin: GroupAdmin[Any], peer: str, client: TopologyClient, *, yes: bool) -> bool:
     """Let a peer go on alone, and report how much is kept. Return False if the operator does not confirm."""
+    from zactor.cli.client import leave_behind  # not needed for help
+
     survivor = admin.member(peer)
     await admin.check_answers(survivor)
     if not yes and not typer.confirm(
         f"Continue from the state of {peer}, and discard all changes that only other peers have?", err=True
     ):
         return False
+    # `admin` may have only a part of the group, or several groups.
+    [links] = [each.links for each in client.topology.instances if each.name == peer]
+    others = [client.ref(name) for role in GROUP_LINKS for name in links.get(role, ())]
+    statuses = await (await connected(type(admin), client, others)).status() if others else []
     time_ns = (await admin.stand_alone(survivor)).time_ns
+    leave_behind(client, [name for name, found in statuses if not isinstance(found, Refused)])  # else it has no log
     at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(time_ns // 10**9))
     kept = f"its last command is from {at}" if time_ns else "it has no command"
     typer.echo(

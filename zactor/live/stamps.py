@@ -51,7 +51,7 @@ class Expected(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `inode` is the inode of the stamp's file, if the last process did not stop in order. With `repairs`, the node may
     start without its state. `hint` says what to do about a missing state where `up` cannot be called; `{}` stands for
-    the node.
+    the node. `is_left_behind`: the state is older whatever its stamp, since its group was recovered without it.
     """
 
     folder: str
@@ -59,6 +59,7 @@ class Expected(msgspec.Struct, frozen=True, omit_defaults=True):
     inode: int = 0
     repairs: bool = False
     hint: str = ""
+    is_left_behind: bool = False
 
 
 class Stamped(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -167,6 +168,8 @@ class Stamps:
             self._check(name, self.expected[folder])
         if expected is not None and expected.folder not in self._held and (expected.stamp or not instance.durable):
             setback = self._check(name, expected)
+            if expected.is_left_behind:
+                setback = setback or "older"
         if expected is not None and instance.durable:
             self._check_listed(name, expected)
         if not instance.durable:

@@ -7,6 +7,10 @@ date. So every member asks its peers with `Hello`, and goes one of three ways:
 - A member with a log follows a leader at once, but keeps out of elections during `inquire` (`doubts.py`).
 - A member of a replaced group (`lineage.py`) moves the log into the folder `given-up.N`, and seeks as a newcomer.
 
+A member that has always been alone may get a link to peers that were alone, too. Their logs have nothing in common, and
+no message shows that. So such a member exchanges nothing with a *stranger*, a peer that has not yet answered that it is
+empty or of the same group. After a start, it also waits for that answer before it serves.
+
 A newcomer creates its journal, then writes its identity, and only then takes part. After a crash in between it has
 promised nothing, and begins again.
 """
@@ -22,7 +26,7 @@ from zactor.message import Message
 from zactor.storage.length import EndDoubt
 from zactor.storage.setbacks import clear_setback, read_setback
 
-from .doubts import TORN_PATIENCE_NS, ElectionDoubt, doubt_of, is_related, successor
+from .doubts import TORN_PATIENCE_NS, ElectionDoubt, doubt_of, is_related, separate_stores, successor
 from .identity import (
     Heard,
     PeerIdentity,
@@ -117,6 +121,8 @@ class Founding(Generic[A, R]):
         self._is_recovering = False  # `recover` is past its checks, and changes the lineage
         self.doubt: ElectionDoubt | None = None  # compared by identity
         self._wanted: tuple[int, ...] = ()  # the progress of the leader when this member joined
+        self.met: set[str] | None = None
+        """The peers that are no strangers; None for a member that has not always been alone."""
         self.is_lost = False
         """The member is known to have lost its folder, and no leader has sent the log since."""
 
@@ -223,6 +229,9 @@ class Founding(Generic[A, R]):
         self._joined = PeerIdentity(0, {})
         self._guard.enter(self.known.lineage)
         self.take_part(found, self.known)
+        is_only_founder = [*self.known.genesis.values()] == [self.known.token]
+        is_alone = not self.known.followed and self._actor.regrouping.members <= {self._actor.own_name}
+        self.met = set() if is_only_founder and is_alone else None
         if self.known.owed_floor:
             self._actor.after(0.0, ConfirmJump())
 
@@ -272,6 +281,28 @@ class Founding(Generic[A, R]):
         # A Paxos proposer that is no acceptor has no log to doubt, and asks the favoured acceptors, too.
         return bool(doubt.favoured and doubt.because) and not self._actor.may_accept(candidate)
 
+    @property
+    def strangers(self) -> set[str]:
+        """The peers that may have a log of their own, and so must not work with this member."""
+        return set() if self.met is None else self._roster.eligible - self.met - {self._actor.own_name}
+
+    def look_for_strangers(self) -> None:
+        """Ask the peers soon, if the topology has linked a stranger."""
+        if self.met is not None and self.strangers:
+            self.suspect()
+
+    @property
+    def refusal(self) -> str:
+        """The reason why no level of reads is answered: the log may not be the group's at all; else ""."""
+        if self.doubt is None or not (self._is_older or self.strangers):
+            return ""
+        return self.doubt.because or "it is checking with its peers whether its log is still valid"
+
+    def check_readable(self) -> None:
+        """Raise `Unavailable` during a `refusal`."""
+        if refusal := self.refusal:
+            raise Unavailable(f"{self._actor.own_name}: {refusal}")
+
     def suspect(self) -> None:
         """Ask the peers soon whether the log here still counts, unless that is in progress."""
         if self._inquiry == "none" and not self._is_recovering and (self._roster.others or self._is_older):
@@ -302,6 +333,12 @@ class Founding(Generic[A, R]):
             heard = await self._ask_all()
             if self.doubt is _RECOVERING:
                 return None
+            if doubt := self._doubt_of_strangers(heard):
+                self._set_doubt(doubt)
+                if actor.core.leadership is not None:
+                    actor.core.follow("", because="its peers are separate stores", rule="logs are never merged")
+                await actor.sleep(SEEK_S)
+                continue
             replaced = successor(self.here, heard)
             if replaced is not None or self.doubt is None:
                 return replaced
@@ -314,14 +351,31 @@ class Founding(Generic[A, R]):
                 self._journal.end_doubt()
             end = self._journal.doubt
             doubt = doubt_of(actor.ref.name, self.here, heard, actor.regrouping.voters, actor.can_commit_without, end)
-            if doubt.because and doubt.because != self.doubt.because:
-                actor.log.warning("state_outdated", because=doubt.because)
-            self.doubt = doubt
+            self._set_doubt(doubt)
             has_caught_up = await self._catch_up(doubt)
             is_unchanged = self.doubt is doubt  # `recover` sets another doubt, perhaps during that wait
             if is_unchanged and (has_caught_up or not doubt.because):
                 await self._end_doubt()
                 return None
+
+    def _set_doubt(self, doubt: ElectionDoubt) -> None:
+        if doubt.because and (self.doubt is None or doubt.because != self.doubt.because):
+            self._actor.log.warning("state_outdated", because=doubt.because)
+        self.doubt = doubt
+
+    def _doubt_of_strangers(self, heard: Heard) -> ElectionDoubt | None:
+        """Note the peers that are strangers no more. Return the doubt that the remaining strangers cause, if any."""
+        if self.met is None:
+            return None
+        answered = {name: peer for name, peer in heard.items() if peer is not None}
+        self.met |= {name for name, peer in answered.items() if not peer.genesis or is_related(self.here, peer)}
+        strangers = self.strangers
+        if separate := strangers.intersection(answered):
+            return separate_stores(self._actor.own_name, separate)
+        if strangers and self.doubt is not None:
+            waits = f"it was alone so far, and waits for {', '.join(sorted(strangers))}, which may have another log"
+            return ElectionDoubt(because=waits)
+        return None
 
     async def _catch_up(self, doubt: ElectionDoubt) -> bool:
         """Wait a while for the log to come as far as a doubt demands. Return False if the log is still behind."""
@@ -406,6 +460,7 @@ class Founding(Generic[A, R]):
             await self._identity_file.remember(
                 lineage=lineage, followed=(actor.ref.name,), followed_since={}, owed_floor=owed_floor
             )
+            self.met = None
             actor.after(ASK_S, ConfirmJump())
             survived = await stand_alone()
         finally:
@@ -432,6 +487,10 @@ class Founding(Generic[A, R]):
             raise Refused(f"{cannot} as a group of one: it is giving up its log, to join the group of another peer")
         if self._service.sessions.guard.halt is not None:
             raise Refused(f"{cannot} as a group of one: {self._service.bug_log.trouble}")
+        if distrust := self._service.sessions.guard.distrust:
+            raise Refused(f"{cannot} as a group of one: {distrust}. To keep this state all the same, restart it first")
+        if self.strangers and self.refusal:
+            raise Refused(f"{cannot} as a group of one: {self.refusal}")
         if me.leads and not actor.is_outdated:
             raise Refused(f"{cannot} as a group of one: it is the leader, so its group needs no recovery")
         for name, peer in heard.items():

@@ -2,7 +2,7 @@
 
 Peers that have applied equally many commands must have equal digests. Each peer reports its last digests to the leader,
 and the leader passes all reports on. The reports ride on heartbeats, so the log has no entry for them.
-A peer differs if most peers with the same code have another digest, or if no digest has the most.
+A peer differs unless a majority of the peers with the same code has its digest.
 """
 
 from __future__ import annotations
@@ -60,6 +60,7 @@ class Comparison:
         self.difference: Difference | None = None
         self.is_unstable = False
         self._agreed_index = 0  # the last index at which a majority had this peer's digest
+        self._outvoted: set[str] = set()  # their other digests count for nothing, also while the majority is away
         self._judged: tuple[DigestReport, list[DigestReport]] = self.own, []  # the input of the last `judge`
         self._tied_ns: dict[int, int] = {}  # by count of commands: since when there is a tie
 
@@ -81,7 +82,7 @@ class Comparison:
         """Update `difference`. The reports of other peers than `nodes` are dropped."""
         self.others = {node: report for node, report in self.others.items() if node in nodes}
         alike = [report for report in self.others.values() if report.code == self.own.code]
-        if not alike:
+        if not self.others:
             self.difference = None
         if (self.own, alike) == self._judged and not self._tied_ns:
             return  # with the same reports, only the time of a tie can change the verdict
@@ -93,6 +94,9 @@ class Comparison:
             if any(_is_only_digest_other(own, each) for each in theirs.values()):
                 self.give_up()
                 return
+            theirs = {
+                node: each for node, each in theirs.items() if node not in self._outvoted or each.digest == own.digest
+            }
             if not theirs:
                 continue
             # The peers vote by their digests. A side wins with a majority of all peers that have this code.
@@ -105,14 +109,14 @@ class Comparison:
                 if now_ns - self._tied_ns[own.applied] < TIE_NS:
                     continue
                 is_decided = True  # no further report has come, so the votes count as they are
-            if own_count > rival_count:
-                self._agree(own, is_majority=is_decided)
+            if 2 * own_count > 1 + len(theirs):
+                if is_decided:  # else two peers may be wrong in the same way
+                    self._agree(own)
+                    self._outvoted = self._outvoted.difference(theirs).union(against)
             else:
-                self._differ(own, tuple(sorted(against)), is_tie=own_count == rival_count)
+                self._differ(own, tuple(sorted(against)), is_tie=2 * rival_count <= 1 + len(theirs))
 
-    def _agree(self, own: StateDigest, *, is_majority: bool) -> None:
-        if not is_majority:
-            return  # two peers may be wrong in the same way
+    def _agree(self, own: StateDigest) -> None:
         known = self.difference
         if known is None or own.index >= known.last_index:
             self.difference = None
@@ -123,6 +127,7 @@ class Comparison:
             return  # the states have become equal since
         known = self.difference
         if known is not None:
+            is_tie = is_tie and known.is_tie  # a majority that has gone away was still right
             self.difference = Difference(known.first_index, min(known.last_index, own.index), others, is_tie)
         else:
             first_index = self._agreed_index + 1 if self._agreed_index < own.index else 1

@@ -109,8 +109,8 @@ class CoreTimer:
         self._tick(core, now_ns, was_late=was_late)
         if now_ns >= self._next_look_ns:
             self._next_look_ns = now_ns + LOOK_NS
-            self._service.reads.beat(hears_leader=self.hears_leader)
             member.look_at_the_group(now_ns)
+            self._service.reads.beat(hears_leader=self.hears_leader and not self._service.sessions.guard.distrust)
             if self._may_rest and member.regrouping.is_alone:
                 self._resting = core.leadership
         self._service.keep_time()
@@ -174,11 +174,12 @@ class CoreTimer:
     def _may_tick(self, core: Core) -> bool:
         """Return False for a follower that could not save a vote, doubts its own log, or waits for a slow disk.
 
-        A follower whose state machine has halted never runs for leader either.
+        A follower whose state machine has halted, or whose state is outvoted, never runs for leader either.
         """
         if core.leadership is not None:
             return True
-        if self._service.sessions.guard.halt is not None:
+        guard = self._service.sessions.guard
+        if guard.halt is not None or guard.is_outvoted:
             return False
         return not (self._member.saving.is_full or self._founding.doubt or self._is_patient)
 

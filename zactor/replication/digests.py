@@ -17,14 +17,13 @@ from typing import TYPE_CHECKING, TypeVar, cast
 
 from msgspec.structs import replace
 
-from zactor.account.plugin_bugs import note_mistake
 from zactor.context import ClusterClock
 from zactor.message import Message
 from zactor.units import format_duration
 
 from .comparing import Comparison, DigestReport, StateDigest
-from .fingerprints import MachineCode, fingerprint, invites_unstable_digest
-from .machine_guard import BUGS, ByteSum, MachineBug, MachineGuard, Seal
+from .fingerprints import MachineCode, fingerprint
+from .machine_guard import BUGS, MachineBug, Seal
 from .reads import NEVER_NS
 from .roster import Roster
 from .service import Service
@@ -49,9 +48,6 @@ PERIOD_COSTS = 256
 SLOW_SHARE = 4
 """Two digests in a row that take this part of the election timeout are too slow; so is one that takes all of it."""
 
-SIZE_SHARE = 8
-"""The order of a set changes the size of a pickled or compressed snapshot by less than this part."""
-
 REPEAT_LOOKS = 8
 """Reports that have not changed are sent again after so many looks at the group: a heartbeat may be lost."""
 
@@ -59,7 +55,7 @@ REPEAT_LOOKS = 8
 class Digests:
     """Takes, exchanges and judges the digests of one member.
 
-    `too_slow` says why no more digests are taken. `snapshot_doubt` says why a restored state may be incomplete.
+    `too_slow` says why no more digests are taken.
     `untold` has the peers whose next heartbeat or reply should carry the reports. Others only read these fields, and
     pass the reports of peers to `comparison.hear`.
 
@@ -92,7 +88,6 @@ class Digests:
         self._looked_applied = 0
         self._told: tuple[DigestReport, ...] = ()
         self.too_slow = ""
-        self.snapshot_doubt = ""
         self.untold: set[str] = set()
         self.comparison = Comparison(member.own_name, 0 if code is None else self._recorded(code.mark))
         self._code = self.comparison.own.code
@@ -226,52 +221,17 @@ class Digests:
         """Return the seal for a snapshot of the present state, or None if a digest would cost too much now."""
         return self._measure() if is_asked_for or self._is_shipped else self._measure_for("snapshot")
 
-    def _check_restored(self, seal: Seal | None, read: ByteSum) -> None:
-        """Halt the machine if `restore` has not brought back what the snapshot has."""
-        self.snapshot_doubt = ""
+    def _check_restored(self, seal: Seal | None) -> None:
+        """Halt the machine unless the restored state is known to be the saved one."""
         restored = self._measure()
         if seal is None or restored is None or seal.code != restored.code or seal.digest == restored.digest:
             return
-        machine = self._guard.machine
-        are_known = seal.fingerprint is not None and restored.fingerprint is not None
-        may_be_unstable = not are_known and invites_unstable_digest(machine)
-        if are_known and seal.fingerprint == restored.fingerprint:
+        if seal.fingerprint is not None and seal.fingerprint == restored.fingerprint:
             self.comparison.give_up()
             self._log_unstable("a restored state has the saved attributes, and another digest")
-        elif self._is_shipped or not _gives_again(self._guard, read, roughly=may_be_unstable):
-            finding = "did not bring back the state of the snapshot: the digest is not the saved one"
-            self._guard.halt_for(MachineBug(machine, "restore", finding))
-        elif are_known:
-            self.snapshot_doubt = (
-                f"its restored state has not the saved digest: {type(machine).__name__}.snapshot leaves out something "
-                "that digest counts, or digest depends on hash(), an order or a type that restore changes; correct the "
-                "code, and restart the peers"
-            )
-            self._member.log.error("snapshot_incomplete", because=self.snapshot_doubt)
-            note_mistake(self._member, "snapshot_incomplete", self.snapshot_doubt)
-        else:
-            self.comparison.give_up()
-            because = (
-                "The state machine's digest changed when it was restored from a snapshot. Either its method `snapshot` "
-                "omits some state, or its method `digest` is not deterministic"
-            )
-            self._member.log.warning(
-                "snapshot_unchecked",
-                because=f"this peer no longer compares its state with the other peers. {because}",
-            )
-
-
-def _gives_again(guard: MachineGuard, read: ByteSum, *, roughly: bool) -> bool:
-    """Return whether a snapshot of the restored state has the bytes that were read, in any order.
-
-    `roughly`: about as many bytes are enough. Pickle and zlib write other bytes for a set in another order.
-    """
-    try:
-        again = guard.byte_sum()
-    except MachineBug:
-        return False
-    if not roughly:
-        return again == read
-    size_again, _ = again
-    size_read, _ = read
-    return abs(size_again - size_read) <= size_read // SIZE_SHARE
+            return
+        finding = (
+            "did not bring back the saved digest: snapshot or restore leaves something out, or digest depends on "
+            "hash(), an order or a type that restore changes"
+        )
+        self._guard.halt_for(MachineBug(self._guard.machine, "restore", finding))

@@ -66,6 +66,16 @@ def successor(me: PeerIdentity, heard: Heard) -> tuple[str, PeerIdentity] | None
     return None
 
 
+def separate_stores(own_name: str, others: Collection[str]) -> ElectionDoubt:
+    """Return the doubt of a member that has always been alone, and whose peers `others` have logs of their own."""
+    discard = " ".join(f"--discard-state {name}" for name in sorted(others))
+    return ElectionDoubt(
+        because=f"it and {', '.join(sorted(others))} are separate stores. To save each, write `links: {{peers: []}}`, "
+        f"and call `zactor up` and `zactor kv save FILE -n {own_name}`. To keep only this one, call without that link: "
+        f"zactor up {discard}"
+    )
+
+
 def doubt_of(
     own_name: str,
     me: PeerIdentity,

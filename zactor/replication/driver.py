@@ -39,6 +39,7 @@ class CoreDriver:
             self._keep_in_touch(core)
             return
         service = self._service
+        guard = service.sessions.guard
         service.reads.ask()
         has_more = True
         while has_more:
@@ -52,8 +53,9 @@ class CoreDriver:
             member.save(ready)  # before `send_after`, which waits only for the saves that have begun
             saving.send_after(ready.send_after)
             has_more = member.apply(ready)
-            if service.sessions.guard.halt is not None and core.leadership is not None:
-                core.follow("", because="its state machine has halted", rule="a half changed state answers nobody")
+            if (guard.halt is not None or guard.is_outvoted) and core.leadership is not None:
+                because = "its state differs" if guard.halt is None else "its state machine has halted"
+                core.follow("", because=because, rule="a state that may be wrong answers nobody")
                 has_more = True
             for name in ready.snapshots:
                 self._snapshotter.send(name)

@@ -51,16 +51,6 @@ def fingerprint(machine: object) -> int | None:
         return None
 
 
-def invites_unstable_digest(machine: object) -> bool:
-    """Return whether a machine has a set among its attributes, or a `digest` that calls `hash`.
-
-    This is only a hint, for a machine that has no fingerprint.
-    """
-    code = getattr(getattr(machine, "digest", None), "__code__", None)
-    attributes = getattr(machine, "__dict__", {}).values()
-    return "hash" in getattr(code, "co_names", ()) or any(isinstance(each, set | frozenset) for each in attributes)
-
-
 class _Walk:
     """One walk over the objects that a machine holds."""
 

@@ -41,14 +41,15 @@ class GroupHealth:
         self._look_for_leader(now_ns)
         self._look_for_laggards(now_ns)
         self._machine_health.look(now_ns)
-        if self._member.sessions.guard.halt is not None:
-            self._look_while_halted()
+        guard = self._member.sessions.guard
+        if guard.halt is not None or guard.is_outvoted:
+            self._look_while_unfit()
 
-    def _look_while_halted(self) -> None:
+    def _look_while_unfit(self) -> None:
         core = self._member.core
         if core.leader and not self._timer.hears_leader:  # the core gets no ticks, and cannot notice
-            core.follow("", because="the leader is silent", rule="a half changed state does not run for leader")
-        if self._machine_health.is_log_too_large:
+            core.follow("", because="the leader is silent", rule="a state that may be wrong does not run for leader")
+        if self._member.sessions.guard.halt is not None and self._machine_health.is_log_too_large:
             self._lineage_guard.close(
                 "this peer stores no more entries: its state machine has halted, and its log is too large"
             )

@@ -18,9 +18,6 @@ HEARTBEAT_NS_MIN = 10**6
 SNAPSHOT_BYTES_MIN = 4 << 10
 """A journal of less than a block is full after a few entries."""
 
-NO_PEERS = "its replicas have no peers, so each is a group of its own"
-"""The beginning of the one finding that `zactor up` shows, too: such a topology splits its data without any error."""
-
 
 def wrong_settings(setting: Callable[[str], int]) -> Iterator[tuple[str, str]]:
     """Yield each setting with which no group can work, with a description of the expected value."""
@@ -76,7 +73,7 @@ def _of_replicas(placed: NodeConfig) -> Iterator[str]:
     targets = _targets(placed)
     unknown = [name for name in placed.instances[1:] if name not in targets]
     if unknown and not targets:
-        yield f"{NO_PEERS}; write `links: {{peers: {placed.name}}}`"
+        yield f"its replicas have no peers, so each is a group of its own; write `links: {{peers: {placed.name}}}`"
     elif unknown and "acceptors" not in placed.links:
         yield f"its link `peers` lacks {', '.join(unknown)}, so its replicas do not agree on who is in the group"
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import inspect
 import traceback
-import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Protocol, TypeAlias, cast
@@ -42,9 +41,6 @@ _BYTES = (bytes, bytearray, memoryview)
 _ONLY_BYTES = {bytes}
 _DIGESTS = 1 << 64
 _LARGEST_PRIME = _DIGESTS - 59
-
-ByteSum: TypeAlias = tuple[int, int]
-"""The count and the sum of the bytes in a snapshot. Neither depends on the order of the bytes."""
 
 
 class MachineBug(Exception):
@@ -90,7 +86,8 @@ class MachineGuard:
     """Calls the methods of one machine.
 
     `halt` is the bug after which the state may be half changed. `bugs` has, by method, the bugs that no caller is told
-    of, each until that method succeeds again. Only the guard writes both.
+    of, each until that method succeeds again. Only the guard writes both. `distrust` says why a whole state
+    may be wrong: the machine still applies entries, but answers nobody.
 
     The machine is a user's code, so its annotations prove nothing: the guard checks each result.
     """
@@ -98,12 +95,15 @@ class MachineGuard:
     def __init__(self, machine: StateMachine, on_bug: BugListener | None = None) -> None:
         self.machine = cast("_FullMachine", machine)
         self.halt: MachineBug | None = None
+        self.distrust = ""
+        self.is_outvoted = False
+        """A majority has another state. Like a halt, that keeps the member from leading."""
         self.bugs: dict[str, MachineBug] = {}
         self._on_bug = on_bug
-        self._check_restored: Callable[[Seal | None, ByteSum], None] | None = None
+        self._check_restored: Callable[[Seal | None], None] | None = None
 
-    def check_restores_by(self, check: Callable[[Seal | None, ByteSum], None]) -> None:
-        """Call `check` after each later `restore`, with the snapshot's seal and the sum of its bytes."""
+    def check_restores_by(self, check: Callable[[Seal | None], None]) -> None:
+        """Call `check` after each later `restore`, with the snapshot's seal."""
         self._check_restored = check
 
     # --- methods that change the state
@@ -146,9 +146,8 @@ class MachineGuard:
 
     def restore(self, parts: Iterable[bytes], seal: Seal | None, origin: int = 0) -> None:
         """Replace the state. Raises `Corrupt`. A bug halts the machine, and is raised only without an `on_bug`."""
-        read = _SummedParts(parts)
         try:
-            _finish(self.machine.restore(read))  # type: ignore[func-returns-value]
+            _finish(self.machine.restore(iter(parts)))  # type: ignore[func-returns-value]
             if origin and isinstance(self.machine, Numbering):
                 self.machine.take_origin(origin)
         except Corrupt:
@@ -159,7 +158,11 @@ class MachineGuard:
                 raise bug from error
             return
         if self._check_restored is not None:
-            self._check_restored(seal, read.total())
+            self._check_restored(seal)
+
+    def halt_in_restore(self, error: Exception) -> None:
+        """Halt, since a snapshot has replaced the log, and `error` has kept it from replacing the state."""
+        self.halt_for(self._bug("restore", error))
 
     def halt_for(self, bug: MachineBug) -> MachineBug:
         """Call no method of the machine any more. Return `bug`."""
@@ -169,8 +172,8 @@ class MachineGuard:
 
     # --- methods that have a caller
     def query(self, body: bytes) -> bytes:
-        """Answer a query. Raises the machine's refusals, `MachineFailed`, and `Unavailable` after a halt."""
-        if self.halt is not None:
+        """Answer a query. Raises the machine's refusals, `MachineFailed`, and `Unavailable`."""
+        if self.halt is not None or self.distrust:
             raise self.unavailable()
         try:
             answer = self.machine.query(body)
@@ -182,7 +185,7 @@ class MachineGuard:
 
     def watch(self, token: int, body: bytes) -> bytes | None:
         """Answer a watch now, or return None. Raises as `query` does."""
-        if self.halt is not None:
+        if self.halt is not None or self.distrust:
             raise self.unavailable()
         try:
             answer = self.machine.watch(token, body)
@@ -193,7 +196,9 @@ class MachineGuard:
             raise self._failure("watch", error) from error
 
     def unavailable(self) -> Unavailable:
-        """Return the error that sends a reader on to another peer, after a halt."""
+        """Return the error that sends a reader on to another peer, after a halt or during a `distrust`."""
+        if self.halt is None:
+            return Unavailable(f"this peer answers no clients: {self.distrust}")
         return Unavailable(f"the state machine has halted here: {self.halt}")
 
     def _failure(self, method: str, error: BaseException) -> MachineFailed:
@@ -291,10 +296,6 @@ class MachineGuard:
                     close()
         self.bugs.pop("snapshot", None)
 
-    def byte_sum(self) -> ByteSum:
-        """Return the `ByteSum` of a snapshot of the present state. Raises `MachineBug`."""
-        return _SummedParts(self.snapshot()).total()
-
     # --- naming a bug
     @contextmanager
     def _noting(self, method: str) -> Iterator[None]:
@@ -320,30 +321,6 @@ class MachineGuard:
         bug = MachineBug(self.machine, method, f"raised {_sendable(text)}", _sendable(trace))
         bug.__cause__ = error
         return bug
-
-
-class _SummedParts:
-    """An iterator over the parts of a snapshot that adds up their bytes."""
-
-    def __init__(self, parts: Iterable[bytes]) -> None:
-        self._parts = iter(parts)
-        self._size = 0
-        self._adler = 1
-
-    def __iter__(self) -> Iterator[bytes]:
-        return self
-
-    def __next__(self) -> bytes:
-        part = next(self._parts)
-        self._size += len(part)
-        self._adler = zlib.adler32(part, self._adler)
-        return part
-
-    def total(self) -> ByteSum:
-        """Read the remaining parts, and return the sum of all."""
-        for _ in self:
-            pass
-        return self._size, self._adler & 0xFFFF  # RFC 1950: the lower half is the plain sum
 
 
 def _sendable(text: str) -> str:

@@ -50,7 +50,9 @@ class Peering:
         if lineage != self._lineage_guard.current:
             self._lineage_guard.meet_other(lineage, sender)
             return ""
-        return "" if sender is None or self._snapshotter.is_installing else sender.name
+        if sender is None or (self._founding.met is not None and sender.name in self._founding.strangers):
+            return ""
+        return "" if self._snapshotter.is_installing else sender.name
 
     def objection(self, candidate: str) -> VoterReason | None:
         """Return why the member must ignore a candidate's request for a vote or a promise, or None."""
@@ -67,6 +69,8 @@ class Peering:
         ref = roster.refs.get(target) or roster.refs.get(roster.node_of(target))
         if ref is None:
             return  # no node of this topology, which is as if it were down
+        if self._founding.met is not None and ref.name in self._founding.strangers:
+            return
         if is_heartbeat and ref.name in self._digests.untold:
             message = self._digests.with_reports(message, ref.name)
         self._member.tell(ref, roster.stamped(message) if self._lineage_guard.floor else message)

@@ -141,6 +141,14 @@ class FoundingState(Protocol):
     def doubt(self) -> ElectionDoubt | None:
         """The doubt for which the member must not run for leader; None if its log is known to be valid."""
 
+    @property
+    def met(self) -> set[str] | None:
+        """The peers that are no `strangers`; None if the member can have no strangers."""
+
+    @property
+    def strangers(self) -> set[str]:
+        """The peers that may have a log of their own, and so must not work with the member."""
+
     def may_help(self, candidate: str) -> bool:
         """Return whether the member may give a vote or a promise to the node `candidate`."""
 

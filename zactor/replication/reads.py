@@ -165,7 +165,7 @@ class Reads:
         """Answer a `Query` when its level allows. Raises `NotLeader` at a member without a group, and `Unavailable`."""
         if not self._actor.has_group:
             raise self._actor.not_leader()
-        if self._guard.halt is not None:
+        if self._guard.halt is not None or self._guard.distrust:
             raise self._guard.unavailable()
         if self._state.is_before_jump and message.level != "eventual":
             raise Unavailable(

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from inspect import getattr_static
 from typing import TYPE_CHECKING, ClassVar
 
-from zactor.errors import Failure
+from zactor.errors import Corrupt, Failure
 from zactor.replication.statemachine import StateMachine, Timed
 
 from .batches import Proposed, decode_batch, encode_batch
@@ -132,6 +132,14 @@ class Service:
         self._note_progress(index)
         self._guard.events()  # the events of loading are no news
 
+    def install(self, head: InstalledHead, restore: Callable[[], None]) -> None:
+        """Call `restore` for the leader's snapshot, which has replaced the log. If that fails, the machine halts."""
+        try:
+            restore()
+        except Corrupt as error:
+            self._guard.halt_in_restore(error)
+        self.restored(head)
+
     def restored(self, head: InstalledHead) -> None:
         """Go on from the leader's snapshot, which the state machine has just loaded."""
         self.applied = head.applied
@@ -181,8 +189,10 @@ class Service:
 
     # --- proposing
     def check_writable(self) -> None:
-        """Raise `NotLeader` or `NoSpace` if this member can take no change now."""
+        """Raise `NotLeader`, `Unavailable` or `NoSpace` if this member can take no change now."""
         self._actor.leading()
+        if self._guard.distrust:
+            raise self._guard.unavailable()
         if (error := self._disk_space.refusal) is not None:
             raise error
 

@@ -1,4 +1,8 @@
-"""Whether one member's state can be trusted: its machine may have halted, or its digest may differ from the peers'."""
+"""Whether one member's state can be trusted: its machine may have halted, or its digest may differ from the peers'.
+
+A member whose state differs answers no clients. If it is *outvoted* by a majority, it does not lead either, since a
+leader sends its state to others. In a tie somebody must lead, so that an operator can transfer and repair.
+"""
 
 from __future__ import annotations
 
@@ -59,6 +63,8 @@ class MachineHealth:
         elif difference is None and self._difference is not None:
             log.info("state_differs_no_more", because="its digest is that of most peers, or none can be compared")
         self._difference = difference
+        self._guard.distrust = "" if difference is None else self._describe(difference)
+        self._guard.is_outvoted = difference is not None and not difference.is_tie
 
     @property
     def is_log_too_large(self) -> bool:
@@ -69,11 +75,7 @@ class MachineHealth:
     @property
     def trouble(self) -> str:
         """The reason why this member's state cannot be trusted, with the way on; else ""."""
-        if self._guard.halt is not None:
-            return self._bug_log.trouble
-        if self._difference is not None:
-            return self._describe(self._difference)
-        return self._digests.snapshot_doubt
+        return self._guard.distrust if self._guard.halt is None else self._bug_log.trouble
 
     @property
     def state(self) -> str:

@@ -89,7 +89,10 @@ class StateMachine(Protocol):
         ...
 
     def restore(self, parts: Iterable[bytes]) -> None:
-        """Replace the whole state with the `parts` of a snapshot. Raise `Corrupt` if they are invalid."""
+        """Replace the whole state with the `parts` of a snapshot. Raise `Corrupt` if they are invalid.
+
+        After any exception the peer answers nothing, since the state may be half replaced.
+        """
         ...
 
     def digest(self) -> int:

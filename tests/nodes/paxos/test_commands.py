@@ -38,7 +38,7 @@ class Connection:
     def __init__(self, client: Any, instances: list[Any]) -> None:
         self._client = client
         self._instances = instances
-        self.topology = SimpleNamespace(nodes={})
+        self.topology = SimpleNamespace(nodes={}, instances=instances)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._client, name)
@@ -96,7 +96,9 @@ def test_each_command_reaches_the_group_that_its_flags_name(paxos: Callable, sim
     assert str(paxos("status -t empty").exception) == f"no group of kind {kinds}"
 
 
-def test_a_repair_and_a_recovery_succeed_only_when_they_are_confirmed(paxos: Callable, simulated: Simulated) -> None:
+def test_a_repair_and_a_recovery_succeed_only_when_they_are_confirmed(paxos, simulated, monkeypatch) -> None:
+    left: list[str] = []
+    monkeypatch.setattr("zactor.cli.client.leave_behind", lambda _client, actors: left.extend(actors))
     simulated.run(1.5)
     leader, odd, other = sorted(("kv/0", "kv/1", "kv/2"), key=lambda name: not simulated.actor(name).is_serving)
     simulated.actor(odd).hosted.items.append(b"its own")
@@ -107,6 +109,7 @@ def test_a_repair_and_a_recovery_succeed_only_when_they_are_confirmed(paxos: Cal
     for name in (leader, odd):
         simulated.kill(name, stay=True)
     assert [paxos(f"recover {other} {flag}").exit_code for flag in ("", "--yes")] == [1, 0]
+    assert left == sorted((leader, odd))
 
 
 @pytest.mark.parametrize("peers", [(), ("kv/1", "kv/2")])

@@ -180,6 +180,25 @@ def test_a_survivor_goes_on_when_the_disks_of_a_majority_are_gone(group: Launche
 
 
 @pytest.mark.extra
+@pytest.mark.parametrize("away", ["stop", "fault pause"])
+def test_peers_that_a_recovery_has_left_behind_answer_nothing(group: Launched, away: str) -> None:
+    put(group, "before")
+    eventually(lambda: all_have(group, "before"))
+    survivor, *left = sorted(NAMES, key=lambda name: name == leader(group))
+    run(group, *away.split(), *left)
+    eventually(lambda: not tried("raft", "recover", survivor, "--yes", folder=group.folder).returncode)
+    run(group, "stop", survivor)
+    tried(*(["start"] if away == "stop" else ["fault", "resume"]), *left, folder=group.folder)
+    eventually(lambda: all("its folder is out of date" in status(group)[name].get("trouble", "") for name in left))
+
+    run(group, "kv", "put", "lost", "LOST", "--timeout", "2s", code=1)
+    assert "out of date" in run(group, "kv", "get", "before", "--read", "eventual", "--timeout", "1s", code=1)
+    run(group, "start", survivor)
+    put(group, "after")
+    eventually(lambda: all_have(group, "before", "after"))
+
+
+@pytest.mark.extra
 def test_a_snapshot_takes_the_place_of_the_log(group: Launched) -> None:
     for number in range(5):
         put(group, f"k{number}")

@@ -45,7 +45,7 @@ class ScriptedClient:
         self.kinds = {"kv": cli.KIND, "meta": cli.FILES}
         self.candidates: tuple[list[str], str | None] = ([], None)
         self.slept_s = 0.0
-        self.topology = SimpleNamespace(nodes={})
+        self.topology = SimpleNamespace(nodes={}, instances=[SimpleNamespace(name=C, links={})])
 
     def ask(self, target: Ref[Any], message: Message[Any], timeout_s: float = 5.0) -> Done:
         if isinstance(message, Status):

@@ -209,7 +209,6 @@ def up(
         require_hosts()
     check_runs_live(wanted.topology)
     _check_libraries(wanted.topology, is_inline=inline, is_watched=watch)
-    _warn_of_separate_groups(wanted.topology)
     for with_one_code in wanted.by_code():
         check_file_on_hosts(with_one_code)
     wanted.topology = msgspec.structs.replace(recorded(wanted.topology, record), metrics=metrics)
@@ -598,16 +597,6 @@ def _check_libraries(topology: Topology, *, is_inline: bool, is_watched: bool) -
         warnings = [missing_sdk(topology.name, each.environment) for each in topology.processes]
         if warning := next(filter(None, warnings), ""):
             say(warning)
-
-
-def _warn_of_separate_groups(topology: Topology) -> None:
-    """Warn of each node whose replicas should form one group, and are not linked."""
-    for name, node in topology.nodes.items():
-        for line in node.idle_settings or ():
-            from zactor.replication.idle_settings import NO_PEERS  # slow to import, and rarely needed
-
-            if line.startswith(NO_PEERS):
-                say(f"warning: {name}: {line}")
 
 
 def check_file_on_hosts(topology: Topology) -> None:

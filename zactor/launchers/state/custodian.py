@@ -350,7 +350,8 @@ class StateCustodian:
             if record is not None and record.is_durable == bool(instance.durable):
                 inode = self._inodes.get(record.key, 0) if record.folder == instance.name else 0
                 repairs = node is not None and node.repairs and self._has_peers(instance.name, topology)
-                found[instance.name] = Expected(record.folder, self.memory.stamp_of(record), inode, repairs)
+                stamp = self.memory.stamp_of(record)
+                found[instance.name] = Expected(record.folder, stamp, inode, repairs, "", record.is_left_behind)
             if instance.durable and (stamp := self.memory.stamp_of(journals)):
                 found[journals.folder] = Expected(journals.folder, stamp, self._inodes.get(journals.key, 0))
         return found
@@ -370,6 +371,8 @@ class StateCustodian:
         self._inodes[record.key] = stamped.inode
         if instance is not None:
             self.keeps(instance, process, topology)
+            if stamped.setback:  # the folder itself says so from now on
+                self._mark([instance.name], is_left_behind=False)
         self._changed(RENEWED_S if is_renewed else WRITE_S)
 
     def keeps(self, instance: Instance, process: Process, topology: Topology) -> None:
@@ -403,6 +406,15 @@ class StateCustodian:
             self.memory.leaving = leaving
             self._changed()
             self.flush()
+
+    def leave_behind(self, names: Collection[str]) -> None:
+        """Record on disk that the group of these actors was recovered without them. Raises `UserError`."""
+        self._mark(names, is_left_behind=True)
+        self._commit()
+
+    def _mark(self, names: Collection[str], *, is_left_behind: bool) -> None:
+        records = self.memory.records
+        records |= {name: replace(records[name], is_left_behind=is_left_behind) for name in names if name in records}
 
     # --- the file
     def _changed(self, delay_s: float = WRITE_S) -> None:

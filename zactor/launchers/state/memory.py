@@ -60,7 +60,8 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     """The memory's entry for one node's state: the place, the folder there, and the kind that wrote the state.
 
     `is_active` says that the node was in the last topology. `is_released` says that the kind has let the node go, so
-    nobody misses this state. `becomes` has the new name while a rename is in progress.
+    nobody misses this state. `becomes` has the new name while a rename is in progress. `is_left_behind` says that
+    the node's group was recovered without it: the state counts as older at the node's next start.
     """
 
     place: StatePlace
@@ -69,6 +70,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     is_active: bool = True
     is_released: bool = False
     becomes: str = ""
+    is_left_behind: bool = False
 
     @property
     def is_durable(self) -> bool:
