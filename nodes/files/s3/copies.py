@@ -31,6 +31,7 @@ from .objects import (
     etag_of,
     find,
     make_folder,
+    no_such_key,
     open_key,
     store,
     stored_headers,
@@ -64,6 +65,7 @@ async def source(request: S3Request) -> AsyncIterator[tuple[Stat, Reader | None]
     Raises `S3Error` if the client may not read the source, or if a condition on the source fails.
     """
     bucket, key = _source_of(request)
+    await request.check_links("read", bucket, key)
     async with contextlib.AsyncExitStack() as stack:
         reader = None if key.endswith("/") else await stack.enter_async_context(await open_key(request, bucket, key))
         stat = await find(request, bucket, key) if reader is None else reader.stat
@@ -195,5 +197,5 @@ async def _replace_attributes(
     own = await _attributes_of_content(reader, wanted)
     try:
         return await request.files.compose([Part(path, stat.inode)], path, attributes=attributes | own, **options)
-    except (OtherVersion, NotFound):
-        raise S3Error("ConditionalRequestConflict", "the object was replaced or deleted during the copy") from None
+    except NotFound:
+        raise await no_such_key(request, request.head.bucket, request.head.key) from None

@@ -14,9 +14,9 @@ from ..clients.metadata import refusal
 from ..operations import Compose, Denied, Operation, Part, Remove, RemoveKey
 from . import folderkeys
 from .documents import fields, group
-from .errors import S3Error, error_of
+from .errors import S3Error
 from .head import path_of
-from .objects import ABSENT, DELETES_MAX, check_bucket, find_matching, refuse_conditions
+from .objects import ABSENT, DELETES_MAX, check_bucket, error_of_write, find_matching, refuse_conditions
 from .request import S3Request
 from .uploads import UPLOADS
 
@@ -42,6 +42,7 @@ async def _removal(request: S3Request, key: str, tags: str | None) -> Operation:
     which the caller removes.
     """
     request.access.check("write", request.head.bucket, key)
+    await request.check_links("write", request.head.bucket, key, follow=tags is not None)
     path = path_of(request.head.bucket, key)
     if tags is not None:
         present = await find_matching(request, key, tags)
@@ -76,7 +77,7 @@ async def _delete(request: S3Request, deletions: Sequence[_Deletion]) -> list[S3
     for index, failure in refused.items():
         deletion = deletions[index]
         if not isinstance(failure, ABSENT):
-            errors[index] = error_of(failure)
+            errors[index] = await error_of_write(request, failure, deletion.key, deletion.tags)
         elif deletion.tags is not None:
             errors[index] = S3Error("NoSuchKey", f"there is no key {deletion.key}", Key=deletion.key)
     folders = [each.path for each in changes.values() if isinstance(each, RemoveKey) and each.is_folder]

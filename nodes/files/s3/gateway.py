@@ -27,11 +27,11 @@ from zactor.servers.request_spans import begin_http, end_http
 from zactor.servers.sidecar import NO_ANSWER
 
 from ..clients.client import FilesClient
-from . import checksums, multipart, signature
+from . import checksums, multipart, objects, signature
 from .access import WatchedFiles, read_certificate, read_keys
 from .calls import CALLS, call_of, check_headers
 from .documents import XML, error_document
-from .errors import STATUS, S3Error, error_of
+from .errors import STATUS, S3Error
 from .head import RequestHead, head_of, headers_of, host_of
 from .request import LARGE_AT_ONCE, S3Request, new_id
 from .settings import S3Settings, is_loopback
@@ -145,7 +145,9 @@ class S3Gateway:
         except HttpFault as problem:
             error = error_of_fault(problem)
         except Failure as problem:
-            error = error_of(problem)
+            error = await objects.error_of_write(
+                request, problem, request.head.key, request.head.headers.get("if-match")
+            )
         except Exception:  # a bug in the gateway must end only this request
             log_fields["traceback"] = traceback.format_exc()
             error = S3Error("InternalError", "the gateway had an internal error; see its log for the cause")
@@ -176,6 +178,7 @@ class S3Gateway:
             call = call_of(head)  # a header in the address may turn a put into a copy
         check_headers(head)
         call.check(request.access, head)
+        await call.check_links(request)
         if self._injected_errors:
             self._raise_injected_error(call.name)
         await call.serve(request)

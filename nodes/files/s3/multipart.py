@@ -16,7 +16,7 @@ import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from xml.etree.ElementTree import Element
 
-from ..messages import NotFound
+from ..messages import NotFound, OtherVersion
 from ..operations import Part, Stat
 from . import checksums, copies, objects, uploads
 from .buckets import encode_key, encode_parameter, limit_of
@@ -30,6 +30,9 @@ from .uploads import ABOUT, UPLOADS
 from .uploads import expire as expire
 
 PART_SIZE_MIN = 5 << 20
+
+RACES_MAX = 8
+"""How often a completion begins again, before the client is told to repeat it."""
 
 SIZE = "x-amz-mp-object-size"
 
@@ -142,7 +145,7 @@ async def complete_multipart_upload(request: S3Request) -> None:
     given = {name: head.headers.pop(name) for name in CHECKSUMS if name in head.headers}
     asked = (await request.document("CompleteMultipartUpload")).findall("Part")
     try:
-        stat = await _compose(request, asked, given)
+        stat = await _compose_despite_races(request, asked, given)
     except S3Error as error:  # perhaps the same completion has succeeded before
         try:
             stat = await objects.find(request, head.bucket, head.key)
@@ -181,6 +184,14 @@ def _multipart_etag(part_etags: Sequence[str]) -> str:
     """Return an object's ETag as AWS makes it: the MD5 of the parts' MD5s, and the number of parts."""
     digest = hashlib.md5(bytes.fromhex("".join(part_etags)), usedforsecurity=False).hexdigest()
     return f'"{digest}-{len(part_etags)}"'
+
+
+async def _compose_despite_races(request: S3Request, asked: Sequence[Element], given: Mapping[str, str]) -> Stat:
+    """Begin again if a part is replaced meanwhile. A client's late repetition of a part has the same ETag."""
+    for _ in range(RACES_MAX):
+        with contextlib.suppress(OtherVersion):
+            return await _compose(request, asked, given)
+    return await _compose(request, asked, given)
 
 
 async def _compose(request: S3Request, asked: Sequence[Element], given: Mapping[str, str]) -> Stat:

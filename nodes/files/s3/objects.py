@@ -11,12 +11,14 @@ import contextlib
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from typing import Any
 
+from zactor.errors import Failure
+
 from ..clients.client import Reader
-from ..messages import AlreadyExists, IsAFolder, NotAFolder, NotFound
+from ..messages import AlreadyExists, IsAFolder, NotAFolder, NotFound, OtherVersion
 from ..operations import Denied, MakeFolder, Stat
 from . import checksums, folderkeys
 from .checksums import CHECKSUMS
-from .errors import S3Error, bad_argument
+from .errors import S3Error, bad_argument, error_of
 from .head import check_new_key, folder_of, is_header, matches, number_of, path_of
 from .payload import Payload
 from .request import S3Request
@@ -193,6 +195,24 @@ async def find_matching(request: S3Request, key: str, tags: str) -> Stat:
     if not matches(tags, etag_of(present)):
         raise S3Error("PreconditionFailed", "the object's ETag does not match", Condition="If-Match")
     return present
+
+
+async def error_of_write(request: S3Request, failure: Failure, key: str, tags: str | None) -> S3Error:
+    """Translate the failure of a write whose `If-Match` has `tags`. Only a false condition of the client gives 412.
+
+    The gateway pins versions, also for purposes of its own, and another version may have the same ETag.
+    """
+    if isinstance(failure, OtherVersion):
+        is_race = False
+        with contextlib.suppress(S3Error, Failure):
+            is_race = tags is None or bool(await find_matching(request, key, tags))
+    else:
+        is_race = isinstance(failure, AlreadyExists) and "if-none-match" not in request.head.headers
+    return (
+        S3Error("SlowDown", f"another request came in between, so try again: {failure}")
+        if is_race
+        else error_of(failure)
+    )
 
 
 async def store(

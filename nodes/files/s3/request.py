@@ -18,10 +18,12 @@ from zactor.servers.http.connection import LARGE_READS, SMALL_READS, read_at_mos
 from zactor.servers.http.exchange import HttpExchange
 
 from ..clients.client import FilesClient
-from .access import ANYBODY
+from ..clients.plans import StoredSide
+from ..messages import Loop, NotAFolder, NotFound
+from .access import ANYBODY, Right
 from .documents import XML, document, error_document, parsed
 from .errors import S3Error
-from .head import RequestHead, is_header
+from .head import RequestHead, is_header, path_of
 from .payload import Payload
 from .signature import SignatureChain
 
@@ -69,6 +71,7 @@ class S3Request:
         self.write = exchange.write
         self._large_body_slots = turns
         self._exchange = exchange
+        self._side = StoredSide(files)
 
     @property
     def is_connected(self) -> bool:
@@ -80,6 +83,25 @@ class S3Request:
         """The URL that the client has requested, without its parameters."""
         scheme, _, own = self.gateway_url.partition("://")
         return f"{scheme}://{self.head.headers.get('host', own)}{self.head.path}"
+
+    async def check_links(self, right: Right, bucket: str, key: str, *, follow: bool = True) -> None:
+        """Raise `AccessDenied` if a symbolic link leads a key out of the access key's `below`, or leads nowhere.
+
+        Without `follow`, a link at the end of the key stands for itself.
+        """
+        below = self.access.below.strip("/")
+        if not below:
+            return
+        try:
+            top = await self._side.place(path_of(bucket, below.partition("/")[2]), True)
+            place = await self._side.place(path_of(bucket, key), follow)
+            is_within = f"{place}/".startswith(f"{top.rstrip('/')}/")
+        except (S3Error, NotAFolder):
+            return  # such a key names no file, and its call says so
+        except (NotFound, Loop):
+            is_within = False
+        if not is_within:
+            raise S3Error("AccessDenied", f"this access key may not {right} {bucket}/{key}, which is behind a link")
 
     # --- the body
     async def content(self, payload: Payload) -> AsyncGenerator[bytes, None]:

@@ -31,6 +31,7 @@ def request_of(cluster: Cluster, headers: dict[str, str]) -> Any:
         head=SimpleNamespace(bucket="b", key="k", headers=headers),
         files=FilesClient(cluster, Ref("metadata")),
         access=SimpleNamespace(check=lambda *_: None),
+        check_links=nothing,
         answer=nothing,
         report=nothing,
         refuse_body=nothing,
@@ -87,7 +88,23 @@ def test_a_copy_onto_itself_gives_no_newer_version_the_etag_of_the_older(cluster
     headers = {"x-amz-copy-source": "b/k", "x-amz-metadata-directive": "REPLACE"}
     replace_before_change(cluster, 2)  # the first change pins the source
 
-    with pytest.raises(S3Error, match="replaced or deleted during the copy"):
+    with pytest.raises(OtherVersion):
         asyncio.run(copies.copy_object(request_of(cluster, headers)))
 
     assert attributes(cluster) == OTHER
+
+
+@pytest.mark.parametrize(
+    ("failure", "headers", "status"),
+    [
+        (OtherVersion(""), {}, 503),
+        (OtherVersion(""), {"if-match": TAG}, 503),
+        (OtherVersion(""), {"if-match": '"earlier"'}, 412),
+        (AlreadyExists(""), {}, 503),
+        (AlreadyExists(""), {"if-none-match": "*"}, 412),
+    ],
+)
+def test_a_race_is_the_error_of_a_client_only_if_its_condition_is_false(cluster, failure, headers, status) -> None:
+    error = objects.error_of_write(request_of(cluster, headers), failure, "k", headers.get("if-match"))
+
+    assert asyncio.run(error).status == status

@@ -14,6 +14,7 @@ import ssl
 import subprocess
 import zlib
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from io import BytesIO
 from pathlib import Path
@@ -240,7 +241,18 @@ def test_rights_hold_below_their_folder_and_keys_change_without_a_restart(doors:
         own.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": at["Key"]}]})["Errors"][0]["Code"]
         == "AccessDenied"
     )
+    for name, target in (("inside", "x"), ("file", f"../{at['Key']}"), ("folder", ".."), ("nowhere", "../new")):
+        doors.files.symlink(f"/{bucket}/a/{name}", target)
+    own.get_object(Bucket=bucket, Key="a/inside")
+    behind = f"a/folder/{at['Key']}"
+    assert own.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": behind}]})["Errors"]
     for code, call, given in (
+        ("AccessDenied", own.get_object, {"Key": "a/file"}),
+        ("AccessDenied", own.put_object, {"Key": "a/nowhere"}),
+        ("AccessDenied", own.delete_object, {"Key": behind}),
+        ("AccessDenied", own.create_multipart_upload, {"Key": behind}),
+        ("AccessDenied", own.list_objects_v2, {"Prefix": "a/folder/"}),
+        ("AccessDenied", own.copy_object, {"Key": "a/y", "CopySource": f"{bucket}/a/file"}),
         ("AccessDenied", own.get_object, at),
         ("InvalidArgument", own.get_object, {"Key": f"a/../{at['Key']}"}),
         ("AccessDenied", own.list_objects_v2, {"Prefix": "a"}),
@@ -253,8 +265,21 @@ def test_rights_hold_below_their_folder_and_keys_change_without_a_restart(doors:
     ):
         with refused(code):
             call(**{"Bucket": bucket} | given)
+    own.delete_object(Bucket=bucket, Key="a/file")  # that removes only the link
     file.write_text(KEYS)
     eventually(lambda: b"InvalidAccessKeyId" in fetch(reader.generate_presigned_url("get_object", at))[1])
+
+
+def test_a_part_that_is_repeated_meanwhile_does_not_fail_a_completion(s3: Any, at: Any) -> None:
+    for _ in range(10):
+        upload = at | {"UploadId": s3.create_multipart_upload(**at)["UploadId"]}
+        part = {"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"same")["ETag"]}
+        with ThreadPoolExecutor(3) as pool:
+            for _ in range(9):
+                pool.submit(s3.upload_part, **upload, PartNumber=1, Body=b"same")  # the last ones find no upload
+            s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+
+        assert s3.get_object(**at)["Body"].read() == b"same"
 
 
 @pytest.mark.extra
