@@ -251,3 +251,13 @@ def temporary_path(content: bytes) -> Iterator[Path]:
             file.write(content)
             file.flush()
             yield Path(file.name)
+
+
+def copy_xattrs(source: Path, handle: int) -> None:
+    """Give an open file those extended attributes of `source` that this user may set. Python has them only on Linux."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            for name in os.listxattr(source):
+                with contextlib.suppress(OSError):
+                    if name != "security.capability":  # as a write does, new content ends such privileges
+                        os.setxattr(handle, name, os.getxattr(source, name))

@@ -119,7 +119,7 @@ async def get(files: FilesClient, sources: Sequence[str], to: str, options: Copy
         size = None if step is None else step.found.size
         with progress_bar(plan.pair.source, size, quiet=options.quiet) as progress:
             if step is not None and not options.resume:
-                await trees.get_file(files, step.source, Path(plan.pair.target), progress=progress)
+                await trees.get_file(files, step.source, Path(plan.pair.target), step.found.mode, progress=progress)
                 return []
             report = await trees.get_planned(files, plan, resume=options.resume, progress=_tree_progress(progress))
         return _problem_lines(plan, report)

@@ -17,13 +17,26 @@ from .fsspec_file import ZactorFile
 from .fsspec_pairs import Paths, is_pattern, may_match_below, missing
 
 
-class ZactorTransaction(Transaction):
-    """An fsspec transaction that notes whether it removes anything.
+def already_open() -> OSError:
+    """Return the refusal of a transaction within another."""
+    return OSError(errno.EBUSY, "this file system is in a transaction already; leave out the inner transaction")
 
-    If not, a write need not search all earlier calls.
+
+class ZactorTransaction(Transaction):
+    """An fsspec transaction that refuses another within it.
+
+    It notes whether it removes anything. If not, a write need not search all earlier calls.
     """
 
     has_removals = False
+    _is_started = False
+
+    def start(self) -> None:
+        """Begin. Raises OSError within a transaction, whose waiting calls fsspec would drop."""
+        if self._is_started or self.files:
+            raise already_open()
+        self._is_started = True
+        super().start()
 
     def complete(self, commit: bool = True) -> None:
         """Commit or discard all that waits. If a commit fails, discard the rest, and still end the transaction."""

@@ -3,16 +3,22 @@
 fsspec writes by blocking calls, but a put is one coroutine that reads its source. So a file that outgrows its buffer
 starts the put in a thread (`_BackgroundPut`), and passes each full buffer through a queue. A smaller file, or a file in
 which the writer seeks, stays on this computer, and is put when it is closed.
+
+As a local file is, a file that nobody closes is closed when its last reference goes, or when the program ends. But the
+garbage collector may run in any thread and under any lock, and so must not wait for a put: it only queues the file.
 """
 
 from __future__ import annotations
 
 import errno
+import gc
 import io
+import os
 import sys
 import tempfile
 import threading
 import warnings
+import weakref
 from collections import deque
 from contextlib import suppress
 from types import TracebackType
@@ -40,6 +46,7 @@ class ZactorFile(AbstractBufferedFile):
 
     closed: bool
     blocksize: int
+    opener = 0  # the id of the process that has opened the file with success
 
     def __init__(
         self,
@@ -73,6 +80,10 @@ class ZactorFile(AbstractBufferedFile):
         super().__init__(fs, path, mode, block_size if mode == "rb" else PIECE_SIZE, autocommit, size=size, **options)
         if mode == "ab":
             self.loc = present_size  # from this position, a text layer knows not to write a byte order mark
+        if mode != "rb":
+            _writers[id(self)] = self
+            _keep_open(self, vars(self))
+        self.opener = os.getpid()
 
     def __exit__(self, kind: object, *_error: object) -> None:
         if kind is not None:
@@ -80,25 +91,13 @@ class ZactorFile(AbstractBufferedFile):
         self.close()
 
     def __del__(self) -> None:
-        """Release a file that nobody closed. A written file is not stored, and causes a warning.
-
-        This must not block: any thread may run it, also the client's thread.
-        """
-        if self.closed:
-            return
-        self.closed = True
-        if self._reader is not None:
-            unclosed_readers.append(self._reader)
-            return
-        self._drop_buffers()
-        if self._background_put is not None:
-            self._background_put.give_up()
-        if not self._is_discarded:
-            text = f"{self.path} was written and never closed, so it is not stored; use `with`, or call close()"
-            warnings.warn(text, RuntimeWarning, stacklevel=2)
+        if getattr(self, "_reader", None) is not None:
+            _collected.append(self)  # nobody waits for the end of its pin
+        else:
+            _close_dropped(self)
 
     def close(self) -> None:
-        if self.closed:  # also after `__del__`, when a collected text layer closes this file and must not block
+        if self.closed:
             return
         try:
             super().close()
@@ -213,8 +212,60 @@ class ZactorFile(AbstractBufferedFile):
         return content
 
 
-unclosed_readers: deque[Any] = deque()
-"""The readers of files that were collected without `close`. The next use of any file system closes these readers."""
+_writers: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
+"""The outermost layer of each written file, by `id`."""
+
+_collected: deque[Any] = deque()
+"""The files that were collected without `close`, and are still to be closed."""
+
+_collector = threading.local()
+"""Has the `phase` of the garbage collector in each thread."""
+
+gc.callbacks.append(lambda phase, _info: setattr(_collector, "phase", phase))
+
+
+def _keep_open(file: object, buffers: object) -> None:
+    """Keep `buffers` reachable as long as `file` is. Else the collector could close them before the file's flush."""
+    weakref.finalize(file, id, buffers).atexit = False
+
+
+def _wrap(outer: Any, inner: Any) -> None:
+    """Note a layer over a file."""
+    _keep_open(outer, inner)
+    if _writers.pop(id(inner), None) is not None:
+        _writers[id(outer)] = outer
+
+
+def _close_dropped(file: Any) -> None:
+    if getattr(_collector, "phase", "") == "start":
+        _collected.append(file)
+    else:
+        _close_unclosed(file)
+
+
+def _close_unclosed(file: Any) -> None:
+    """Close a file that its program has not closed. No caller is left to get an error."""
+    if file.opener == os.getpid() and not file.closed:  # a forked child must not store its parent's file
+        is_reader = file.readable()
+        try:
+            file.close()
+        except (OSError, RuntimeError) as error:  # the second: its client is closed, or is from before a fork
+            if not is_reader:
+                warnings.warn(f"a file that was never closed is not stored: {error}", RuntimeWarning, stacklevel=1)
+
+
+def close_collected() -> None:
+    """Close the files that the garbage collector has found unclosed."""
+    with suppress(IndexError):
+        while True:
+            _close_unclosed(_collected.popleft())
+
+
+def close_writers() -> None:
+    """Close all written files, since the program ends."""
+    close_collected()
+    for file in list(_writers.values()):
+        _close_unclosed(file)
 
 
 class _Abandoned(Exception):
@@ -248,14 +299,10 @@ class _BackgroundPut:
 
     def abandon(self) -> None:
         """Cancel the put, and wait until its thread has ended."""
-        self.give_up()
-        with suppress(_Abandoned, Failure):
-            self._join()
-
-    def give_up(self) -> None:
-        """Cancel the put without waiting."""
         with suppress(NobodyReads):
             self._queue.fail(_Abandoned())
+        with suppress(_Abandoned, Failure):
+            self._join()
 
     def _join(self) -> None:
         self._thread.join()
@@ -281,18 +328,34 @@ def _store(files: Files, source: Source, path: str, mode: str, size: int | None 
 
 def _check_writable(files: Files, path: str, mode: str) -> int:
     """Refuse a folder, and in mode `xb` an existing file, before any byte is sent. Return the file's present size."""
-    with suppress(NotFound):
+    try:
         found = files.stat(path)
-        if found.kind == "folder":
-            raise IsAFolder(f"{path} is a folder")
-        if mode == "xb":
-            raise AlreadyExists(f"{path} already exists")
-        return found.size
-    return 0
+    except NotFound as error:
+        error.__traceback__ = None  # its frames are in a cycle, and would keep the file from being closed in time
+        return 0
+    if found.kind == "folder":
+        raise IsAFolder(f"{path} is a folder")
+    if mode == "xb":
+        raise AlreadyExists(f"{path} already exists")
+    return found.size
 
 
 class TextFile(io.TextIOWrapper):
     """A text layer over a file. If its `with` block fails, the written file is discarded."""
+
+    opener = 0
+
+    def __init__(self, inner: Any, **options: Any) -> None:
+        try:
+            super().__init__(inner, **options)
+        except BaseException:
+            inner.discard()
+            raise
+        self.opener = inner.opener
+        _wrap(self, inner)
+
+    def __del__(self) -> None:
+        _close_dropped(self)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -310,7 +373,18 @@ class CompressedFile:
         from fsspec.core import get_compression
 
         self._inner = inner
-        self._outer = compr[get_compression(path, compression)](inner, mode=inner.mode[0])  # None gives `inner`
+        self.opener = 0
+        try:
+            self._outer = compr[get_compression(path, compression)](inner, mode=inner.mode[0])  # None gives `inner`
+        except BaseException:
+            inner.discard()
+            raise
+        self.opener = inner.opener
+        _keep_open(self, self._outer)
+        _wrap(self, inner)
+
+    def __del__(self) -> None:
+        _close_dropped(self)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._outer, name)

@@ -41,10 +41,10 @@ from ..messages import IsAFolder, NotAFolder
 from ..operations import Stat
 from . import fsspec_transfers as transfers
 from .connect import Files
-from .fsspec_deferred import DeferredCalls, ZactorTransaction
-from .fsspec_file import CompressedFile, TextFile, ZactorFile, unclosed_readers
+from .fsspec_deferred import DeferredCalls, ZactorTransaction, already_open
+from .fsspec_file import CompressedFile, TextFile, ZactorFile, close_collected, close_writers
 from .fsspec_pairs import MAGIC, MISSING, TransferCall, check_depth, is_pattern, missing, paths_of, removed_paths_of
-from .localfiles import PIECE_SIZE, read_pieces, whole_file
+from .localfiles import PIECE_SIZE, make_local_folder, read_pieces, whole_file
 from .os_errors import as_os_error
 from .trees import check_unmixed, join, was_written
 
@@ -104,6 +104,12 @@ class ZactorFileSystem(AbstractFileSystem):
     def deferred(self) -> DeferredCalls:
         """An object that postpones copies, moves and removals to the end of a transaction, if one is open."""
         return DeferredCalls(self)
+
+    def start_transaction(self) -> Any:
+        """Begin a transaction without a `with` block. Raises OSError within another transaction."""
+        if self._intrans:
+            raise already_open()
+        return super().start_transaction()
 
     @property
     def fsid(self) -> str:
@@ -487,14 +493,14 @@ class ZactorFileSystem(AbstractFileSystem):
             found = files.stat(stored_path)
             target = Path(lpath)
             if found.kind == "folder":
-                os.makedirs(target, exist_ok=True)
+                make_local_folder(lpath, found.mode)
             elif is_no_file(target):
                 with target.open("wb") as pipe_or_device:
                     _write_into(pipe_or_device, files, stored_path, callback)
             else:
                 callback.set_size(found.size)
                 target.parent.mkdir(parents=True, exist_ok=True)
-                with whole_file(target) as file:
+                with whole_file(target, found.mode) as file:
                     files.get(stored_path, file, progress=callback.absolute_update)
 
 
@@ -605,11 +611,9 @@ _connecting = threading.Lock()
 def _connected(key: _TopologyKey) -> Files:
     """Return this process's client for a topology, and connect if needed. Raises `UserError` if that fails.
 
-    Each call also closes the readers of files that were collected without `close`.
+    Each call also closes the files that the garbage collector has found unclosed.
     """
-    while unclosed_readers:
-        with suppress(Failure, IndexError, RuntimeError):  # its client may be closed, or from before a fork
-            unclosed_readers.popleft().close()
+    close_collected()
     process_key = (os.getpid(), key)  # a forked child must not use its parent's client
     with _connecting:
         if process_key not in _connections:
@@ -634,6 +638,7 @@ def disconnect() -> None:
 
 
 atexit.register(disconnect)
+atexit.register(close_writers)  # the last function runs first
 
 
 def _check_mode(mode: str) -> None:

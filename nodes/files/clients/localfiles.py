@@ -17,11 +17,13 @@ import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import IO, Any, Generic, TypeVar, cast
 
 from zactor.storage.atomic import is_no_file
+from zactor.system.files import copy_xattrs
 from zactor.system.polling import becomes_readable
 from zactor.system.terminal import takes_escapes
 from zactor.units import format_size
@@ -45,6 +47,8 @@ STALL_S = 2.0
 BAR_WIDTH = 30
 BAR_STEP_BYTES = 4 << 20
 """The bytes of progress after which the bar is drawn again. A terminal is slower than a disk."""
+
+OWN_BITS = stat.S_IRUSR | stat.S_IWUSR
 
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
@@ -222,34 +226,36 @@ def link_locally(path: str, target: str) -> None:
 
 
 @contextmanager
-def whole_file(path: Path, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
+def whole_file(path: Path, mode: int = 0o666, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
     """Open a local file for writing, so that the file appears at `path` only if the `with` block succeeds.
 
     The block writes to a hidden temporary file beside `path`, which is removed after a failure. With `keep_part` the
     temporary file is `part_of(path)`: it stays after a failure, and the next attempt appends to it.
 
-    A link at `path` stays, and the link's target is replaced. The new file gets the mode of the replaced file.
-    Raises OSError.
+    A link at `path` stays, and the link's target is replaced. As with cp(1), a replaced file keeps its mode, owner and
+    extended attributes, and a new file gets `mode` less the umask. Raises OSError.
     """
     path, replaced = _replaced_file(path)
     part = part_of(path) if keep_part else path.with_name(f".{secrets.token_hex(8)}.part")
     if not keep_part:
         _unfinished.add(part)
+    wanted = (mode if replaced is None else replaced.st_mode) & 0o777
+    first = wanted | OWN_BITS if replaced is None else OWN_BITS  # a later attempt must be able to open the part
     try:
-        file = part.open("ab" if keep_part else "xb")
+        file = open(part, "ab" if keep_part else "xb", opener=partial(os.open, mode=first))  # noqa: SIM115
     except OSError as error:
         _unfinished.discard(part)
         error.filename = str(path)  # the user does not know the temporary name
         raise
     try:
         with file:
-            if replaced is not None:
-                mode = replaced.st_mode & 0o777
-                if keep_part:
-                    mode |= stat.S_IRUSR | stat.S_IWUSR  # the next attempt must be able to open the part
-                with suppress(OSError):  # some file systems have no modes
-                    os.fchmod(file.fileno(), mode)
             yield file
+            file.flush()
+            with suppress(OSError):  # some file systems have no modes
+                if replaced is not None:
+                    _take_rights(path, replaced, file.fileno())
+                elif wanted & OWN_BITS != OWN_BITS:
+                    os.fchmod(file.fileno(), os.fstat(file.fileno()).st_mode & wanted)
         os.replace(part, path)
     except BaseException as error:
         if isinstance(error, OSError) and error.errno in _NO_SPACE and not error.filename:
@@ -260,6 +266,23 @@ def whole_file(path: Path, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
         raise
     finally:
         _unfinished.discard(part)
+
+
+def _take_rights(path: Path, replaced: os.stat_result, handle: int) -> None:
+    """Give an open file the owner, mode and extended attributes of the file at `path`, as far as this user may."""
+    with suppress(OSError):
+        os.fchown(handle, -1, replaced.st_gid)
+        os.fchown(handle, replaced.st_uid, -1)
+    copy_xattrs(path, handle)
+    has_group = os.fstat(handle).st_gid == replaced.st_gid
+    os.fchmod(handle, replaced.st_mode & (0o777 if has_group else 0o707))  # another group must gain nothing
+
+
+def make_local_folder(path: str, mode: int) -> bool:
+    """Make a folder with `mode` less the umask, but open to its owner. Return False if the folder exists already."""
+    is_new = not os.path.isdir(path)
+    os.makedirs(path, mode & 0o1777 | stat.S_IRWXU, exist_ok=True)
+    return is_new
 
 
 def _replaced_file(path: Path) -> tuple[Path, os.stat_result | None]:

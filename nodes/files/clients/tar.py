@@ -1,7 +1,8 @@
 """Saves a folder as a tar archive, and restores an archive into a folder. The format is pax (POSIX.1-2001).
 
 `save` writes each file in one version, and verifies the bytes as it reads them. If other clients change the folder
-meanwhile, the files are not all of the same moment. The later names of a file become hard links to its first.
+meanwhile, the files are not all of the same moment. The later names of a file become hard links to its first. The
+folder itself is the member `./`, as with `tar -C FOLDER .`.
 
 `restore` stores names, modes, times, links, contents and extended attributes, and the attributes of files, which other
 tar programs ignore. Long runs of zeros become holes (`sparse_puts.py`).
@@ -128,6 +129,8 @@ class _ArchiveWriter:
         top = await self._files.stat(path)
         # The version is for a person who looks into the file. Every tar program skips a comment.
         self._buffer += sealed(tarfile.TarInfo.create_pax_global_header({"comment": f"{WRITER}{VERSION}"}))
+        if top.kind == "folder":
+            await self._write(_header(".", top, tarfile.DIRTYPE))
         members = self._members_below(path, "") if top.kind == "folder" else self._single_member(path, top)
         window: deque[_Member] = deque()
         try:

@@ -25,10 +25,10 @@ from zactor.storage.atomic import is_no_file
 
 from ..chunks import block_checksums, seal_crc
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotFound, NotUpgraded
-from ..operations import Denied, MakeLink, Part, Remove, Rename, Stat
+from ..operations import Denied, MakeLink, Remove, Rename, Stat
 from ..paths import join as join
 from .client import FilesClient
-from .localfiles import LocalSide, link_locally, part_of, whole_file
+from .localfiles import LocalSide, link_locally, make_local_folder, part_of, whole_file
 from .metadata import raise_if_denied, refusal
 from .plans import (
     LocalStat,
@@ -184,7 +184,8 @@ async def put_planned(
 async def get_tree(
     files: FilesClient, path: str, local: Path, *, resume: bool = False, progress: TreeProgress | None = None
 ) -> TreeReport:
-    """Fetch a file or folder to the local name `local`, with links and modes.
+    """Fetch a file or folder to the local name `local`, with links. As with cp(1), a new name gets the stored mode less
+    the umask, and an existing one keeps its mode.
 
     `resume` skips local files that have the same size and checksum. It also continues a file that an earlier `resume`
     began, behind the last chunk that is right.
@@ -197,20 +198,28 @@ async def get_planned(
     files: FilesClient, plan: TransferPlan, *, resume: bool = False, progress: TreeProgress | None = None
 ) -> TreeReport:
     """Carry out the plan of a copy from the file system to this computer. The report includes the plan's refusals."""
+    made: list[TransferStep] = []
+
+    def make_folder(step: TransferStep) -> None:
+        if make_local_folder(step.target, step.found.mode):
+            made.append(step)
+
+    def close_folder(step: TransferStep) -> None:
+        os.chmod(step.target, os.stat(step.target).st_mode & (step.found.mode | 0o7077))
+
     async with _TransferPool(progress) as pool:
         for refused in plan.refused:
             pool.note_failure(refused.source, refused.error)
         for step in plan.steps:
             if step.found.kind == "folder":
-                await pool.run_now(step.source, asyncio.to_thread(os.makedirs, step.target, exist_ok=True))
+                await pool.run_now(step.source, asyncio.to_thread(make_folder, step))
             elif step.found.kind == "link":
                 await pool.run_now(step.source, asyncio.to_thread(link_locally, step.target, step.found.target))
             else:
                 await pool.start(step.source, step.found.size, partial(_get_step, files, step, pool, resume=resume))
         report = await pool.finish()
-        for step in reversed(plan.steps):  # modes come last, since a read-only folder would take no files
-            if step.found.kind == "folder":
-                await pool.run_now(step.target, asyncio.to_thread(os.chmod, step.target, step.found.mode))
+        for step in reversed(made):  # the owner's rights go last, since a read-only folder would take no files
+            await pool.run_now(step.target, asyncio.to_thread(close_folder, step))
         return report
 
 
@@ -228,16 +237,17 @@ async def _plan(sources: TransferSide, targets: TransferSide, source: str, targe
     return planner.finish()[0]
 
 
-async def get_file(files: FilesClient, path: str, local: Path, *, progress: Progress | None = None) -> None:
-    """Fetch one file with its mode. A local file appears whole or not at all; a pipe or device is written directly."""
+async def get_file(
+    files: FilesClient, path: str, local: Path, mode: int = 0o600, *, progress: Progress | None = None
+) -> None:
+    """Fetch a file that has `mode`. A local file appears whole or not at all; a pipe or device is written directly."""
     if is_no_file(local):
         handle = await _open_pipe_or_device(local)
         with open(handle, "wb", buffering=0) as sink:
             await pour(files, path, sink)
         return
-    with whole_file(local) as whole:
-        found = await files.get(path, whole, progress=progress)
-        os.fchmod(whole.fileno(), found.mode)
+    with whole_file(local, mode) as whole:
+        await files.get(path, whole, progress=progress)
 
 
 async def pour(files: FilesClient, path: str, sink: IO[bytes]) -> None:
@@ -388,9 +398,9 @@ async def _get_step(files: FilesClient, step: TransferStep, pool: _TransferPool,
         # Somebody may have stored the part that an earlier get left behind. That name then is a target of this get.
         if not is_no_file(local) and not await _has_sibling(files, step.source, part_of(local).name):
             kept_size = await asyncio.to_thread(_matching_size, part_of(local), spans)
-            await _resume_get(files, Part(step.source, stat.inode), local, kept_size, pool)
+            await _resume_get(files, step.source, stat, local, kept_size, pool)
             return True
-    await get_file(files, step.source, local, progress=pool.file_progress())
+    await get_file(files, step.source, local, step.found.mode, progress=pool.file_progress())
     return True
 
 
@@ -403,16 +413,16 @@ async def _has_sibling(files: FilesClient, path: str, name: str) -> bool:
     return True
 
 
-async def _resume_get(files: FilesClient, source: Part, local: Path, kept_size: int, pool: _TransferPool) -> None:
+async def _resume_get(
+    files: FilesClient, path: str, stat: Stat, local: Path, kept_size: int, pool: _TransferPool
+) -> None:
     """Continue an interrupted get: keep the right bytes of its temporary file, fetch the rest, and rename it."""
-    path = source.path
-    with whole_file(local, keep_part=True) as sink:
+    with whole_file(local, stat.mode, keep_part=True) as sink:
         sink.truncate(kept_size)
         found = await files.get(path, sink, offset=kept_size, progress=pool.file_progress())
-        if found.inode != source.expected:  # the file was replaced, so the kept bytes are of the old version
+        if found.inode != stat.inode:  # the file was replaced, so the kept bytes are of the old version
             sink.truncate(0)
-            found = await files.get(path, sink, progress=pool.file_progress())
-        os.fchmod(sink.fileno(), found.mode)
+            await files.get(path, sink, progress=pool.file_progress())
 
 
 async def _make_folder_or_link(files: FilesClient, step: TransferStep) -> None:

@@ -134,3 +134,18 @@ async def test_of_another_programs_archive_those_under_user_are_restored_if_they
         {"user.a": "MQ=="},
         "xattr     user.a  '1'",
     )
+
+
+@with_mounts
+async def test_the_saved_folder_itself_keeps_them_with_its_mode_and_time(m):
+    await m.files.mkdir("/private", mode=0o700)
+    await m.files.put(b"pay", "/private/list")
+    await m.files.set_xattrs("/private", dict(ONE))
+    await m.files.change([op.SetTime("/private", 5)])
+    sink = io.BytesIO()
+
+    await tar.save(m.files, "/private", sink)
+    await tar.restore(m.files, io.BytesIO(sink.getvalue()), "/back")
+
+    found = await m.files.stat("/back")
+    assert (found.mode, found.mtime_ns, found.xattrs) == (0o700, 5, ONE)

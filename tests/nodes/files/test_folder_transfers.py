@@ -265,3 +265,26 @@ def test_each_problem_is_one_line_with_its_path_and_the_first_gives_the_code(fil
         "mine: unreadable",
         "second",
     ]
+
+
+@pytest.mark.parametrize("resume", [False, True])
+@timed
+async def test_a_get_keeps_the_modes_of_its_targets_and_applies_the_umask_to_new_ones(tmp_path, resume):
+    files = TimedCluster().files
+    for folder, mode in (("/d", 0o755), ("/d/new", 0o555)):
+        await files.mkdir(folder, mode=mode)
+    for name, mode in (("old", 0o644), ("new/tool", 0o4777), ("new/sealed", 0o400)):
+        await files.put(b"stored", f"/d/{name}", mode=mode)
+    (tmp_path / "old").write_bytes(b"local")
+    (tmp_path / "old").chmod(0o400)
+    tmp_path.chmod(0o700)
+
+    before = os.umask(0o027)
+    try:
+        report = await trees.get_tree(files, "/d", tmp_path, resume=resume)
+    finally:
+        os.umask(before)
+
+    modes = [(tmp_path / name).stat().st_mode & 0o7777 for name in (".", "old", "new", "new/tool", "new/sealed")]
+    assert (report.problems, modes) == ([], [0o700, 0o400, 0o550, 0o750, 0o400])
+    assert (tmp_path / "old").read_bytes() == b"stored"

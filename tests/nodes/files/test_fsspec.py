@@ -8,6 +8,8 @@ import gzip
 import pickle
 import random
 import stat
+import subprocess
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -333,17 +335,12 @@ def test_one_large_write_is_sent_in_pieces(fs: ZactorFileSystem) -> None:
 
 
 @pytest.mark.parametrize("size", [5, len(LARGE)])
-@pytest.mark.parametrize("how", ["wb", "w", "gzip", "transaction", "forgotten"])
+@pytest.mark.parametrize("how", ["wb", "w", "gzip", "transaction"])
 def test_a_write_that_fails_leaves_what_was_there(fs: ZactorFileSystem, how: str, size: int) -> None:
     fs.pipe("/a", b"old")
     content: Any = "x" * size if how == "w" else LARGE[:size]
 
     def fail() -> None:
-        if how == "forgotten":
-            with pytest.warns(RuntimeWarning, match="/a was written and never closed"):  # noqa: PT031
-                fs.open("/a", "wb").write(content)
-                gc.collect()
-            raise ValueError("half of it")
         options: dict[str, Any] = {"compression": "gzip"} if how == "gzip" else {}
         with fs.open("/a", "w" if how == "w" else "wb", **options) as file:
             file.write(content)
@@ -354,6 +351,50 @@ def test_a_write_that_fails_leaves_what_was_there(fs: ZactorFileSystem, how: str
 
     assert fs.cat("/a") == b"old"
     assert fs.find("/") == ["/a"]
+
+
+@pytest.mark.parametrize("size", [5, len(LARGE)])
+@pytest.mark.parametrize("compression", [None, "gzip"])
+@pytest.mark.parametrize("mode", ["wb", "w"])
+@pytest.mark.parametrize("is_in_cycle", [False, True])
+def test_a_file_that_is_never_closed_is_stored(fs: ZactorFileSystem, is_in_cycle, mode, compression, size) -> None:
+    kept: list[Any] = [fs.open("/new/a", mode, compression=compression)]
+    kept[0].write("x" * size if mode == "w" else b"x" * size)
+    if is_in_cycle:
+        kept.append(kept)
+
+    del kept
+    if is_in_cycle:
+        gc.collect()
+
+    assert (gzip.decompress if compression else bytes)(fs.cat("/new/a")) == b"x" * size
+
+
+def test_the_files_that_a_program_leaves_open_are_stored_at_its_end(fs: ZactorFileSystem) -> None:
+    program = """import fsspec
+fs = fsspec.filesystem("zactor", topology="fsspec")
+files = [fs.open("/small", "wb"), fs.open("/large", "wb"), fs.open("/text", "w", compression="gzip")]
+for file, content in zip(files, (b"one", bytes(3 << 20), "two")):
+    file.write(content)
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60)
+
+    assert (done.returncode, done.stderr) == (0, "")
+    assert (fs.cat("/small"), fs.size("/large"), gzip.decompress(fs.cat("/text"))) == (b"one", 3 << 20, b"two")
+
+
+@pytest.mark.parametrize("begin", [lambda fs: fs.transaction.__enter__(), ZactorFileSystem.start_transaction])
+def test_a_transaction_within_another_is_refused_and_drops_nothing(fs: ZactorFileSystem, begin: Any) -> None:
+    fs.pipe("/a", b"the only copy")
+
+    with fs.transaction:
+        fs.copy("/a", "/b")
+        with pytest.raises(OSError, match="in a transaction already"):
+            begin(fs)
+        fs.rm("/a")
+        assert fs.find("/") == ["/a"]
+
+    assert fs.cat(fs.find("/")) == {"/b": b"the only copy"}
 
 
 def test_what_is_compressed_is_whole_when_it_is_closed(fs: ZactorFileSystem) -> None:

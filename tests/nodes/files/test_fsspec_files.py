@@ -190,7 +190,7 @@ def test_a_reader_keeps_its_version_until_it_is_closed_or_collected(fs, disk):
 
 @pytest.mark.parametrize("content", [b"1", b"0123456789"])
 @pytest.mark.parametrize("end", ["collected", "discarded", "closed"])
-def test_a_file_that_is_discarded_or_never_closed_leaves_the_old_one_and_no_thread(fs, content, end):
+def test_only_a_discarded_file_leaves_the_old_one_and_none_leaves_a_thread(fs, content, end):
     before = set(threading.enumerate())
 
     file = fs.open("/f", "wb")
@@ -206,9 +206,11 @@ def test_a_file_that_is_discarded_or_never_closed_leaves_the_old_one_and_no_thre
     if end == "closed":
         file.close()
         assert file.closed
-    with pytest.warns(RuntimeWarning, match="/f was written and never closed") if end == "collected" else nullcontext():
-        del file
+    del file
     for thread in threads:
         thread.join(5.0)
 
-    assert ([each for each in threads if each.is_alive()], fs.cat("/f")) == ([], b"old")
+    assert ([each for each in threads if each.is_alive()], fs.cat("/f")) == (
+        [],
+        content if end == "collected" else b"old",
+    )

@@ -17,8 +17,8 @@ from tests.nodes.files.differential import fill_local, local_tree
 from tests.nodes.files.timed import elapsed_s, timed
 
 
-@pytest.mark.parametrize(("keep_part", "mode"), [(False, 0o440), (True, 0o640)])
-def test_a_whole_file_replaces_the_file_behind_a_link_with_its_mode(tmp_path: Path, keep_part: bool, mode: int) -> None:
+@pytest.mark.parametrize("keep_part", [False, True])
+def test_a_whole_file_replaces_the_file_behind_a_link_with_its_mode(tmp_path: Path, keep_part: bool) -> None:
     fill_local(tmp_path, {"/file": b"old", "/link": "file"})
     (tmp_path / "file").chmod(0o440)
 
@@ -26,7 +26,7 @@ def test_a_whole_file_replaces_the_file_behind_a_link_with_its_mode(tmp_path: Pa
         file.write(b"new")
 
     assert local_tree(tmp_path) == {"/file": b"new", "/link": "file"}
-    assert (tmp_path / "file").stat().st_mode & 0o777 == mode
+    assert (tmp_path / "file").stat().st_mode & 0o777 == 0o440
 
 
 @pytest.mark.parametrize(("number", "name"), [(errno.ENOSPC, "other"), (errno.EIO, None)])
