@@ -6,7 +6,7 @@ import os
 import re
 import stat
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -60,12 +60,6 @@ def process_of(thread: int) -> int | None:
     return int(found) if found else None
 
 
-def parent_of(thread: int) -> int | None:
-    """Return the id of the process that has started the process of a thread, if that can be seen."""
-    found = _status_field(thread, b"PPid")
-    return int(found) if found else None
-
-
 def has_mapped(threads: Iterable[int], inode: int, *, to_write: bool = False) -> bool:
     """Return whether the process of one of the threads has mapped a file with this inode number. In doubt it has.
 
@@ -79,18 +73,22 @@ def has_mapped(threads: Iterable[int], inode: int, *, to_write: bool = False) ->
         return True
 
 
-def descriptors_of(threads: Iterable[int], inode: int) -> list[str]:
-    """Return paths in /proc by which processes have files with this inode number open: one for each name and mount."""
-    paths = {}
-    for thread in threads:
-        with suppress(OSError):  # the process has ended, or cannot be seen
-            for descriptor in os.listdir(f"/proc/{thread}/fd")[:DESCRIPTORS_MAX]:
-                with suppress(FileNotFoundError):  # it was closed meanwhile
-                    info = Path(f"/proc/{thread}/fdinfo/{descriptor}").read_bytes()
-                    if _field(info, b"ino") == b"%d" % inode:
-                        path = f"/proc/{thread}/fd/{descriptor}"
-                        paths[_field(info, b"mnt_id"), os.readlink(path)] = path
-    return list(paths.values())
+def may_read_into_mapping(thread: int, size: int, inodes: Collection[int]) -> bool:
+    """Return whether a thread may wait in a read of `size` bytes or more into a writable mapping of these files.
+
+    A process whose mappings are hidden has none. If the buffer is hidden, or one of several, it may be in any mapping.
+    """
+    try:
+        maps = Path(f"/proc/{thread}/maps").read_bytes()
+    except OSError:
+        return False
+    shared = re.findall(rb"^(\w+)-(\w+) .w.s \S+ 00:\S+ (\d+) ", maps, re.MULTILINE)
+    spans = [(int(start, 16), int(end, 16)) for start, end, inode in shared if int(inode) in inodes]
+    arguments = [int(word, 16) for word in _system_call_of(thread)[2:4]] if spans else []
+    if len(arguments) < 2 or arguments[1] < size:  # the third argument of readv(2) counts its buffers
+        return bool(spans)
+    buffer, count = arguments
+    return any(start < buffer + count and buffer < end for start, end in spans)
 
 
 def is_writing(thread: int, size: int) -> bool:
@@ -99,15 +97,20 @@ def is_writing(thread: int, size: int) -> bool:
     Only those who may trace the thread are told. The numbers of system calls differ between architectures, so only
     the third argument is compared: in all other calls that write, it is an address or a small number.
     """
+    return _system_call_of(thread)[3:4] == [hex(size)]
+
+
+def _system_call_of(thread: int) -> list[str]:
+    """Return the number and the arguments of the system call in which a thread waits; nothing if that is hidden."""
     for _ in range(WAKE_TRIES_MAX):
         try:
             words = Path(f"/proc/{thread}/syscall").read_text().split()
         except OSError:
-            return False
+            return []
         if words != ["running"]:
-            return words[3:4] == [hex(size)]
+            return words
         time.sleep(0.001)
-    return False
+    return []
 
 
 def groups_of(thread: int) -> list[int]:

@@ -1,13 +1,13 @@
-"""Finds the chunks that have some bytes of a file, for a reader."""
+"""The layout of a file's bytes: the chunks that a reader needs, and the spans that a writer sends."""
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 
 from ..messages import FileRange, SourceChunk
-from ..operations import Chunk, Content
+from ..operations import SPANS_MAX, Chunk, Content, Span
 
 _START = attrgetter("start")
 
@@ -38,3 +38,14 @@ def whole_ranges(chunks: Iterable[Chunk | SourceChunk]) -> tuple[FileRange, ...]
         ranges.append(FileRange(start, each.size, each.chunk, 0))
         start += each.size
     return tuple(ranges)
+
+
+def with_marked_ends(spans: Sequence[Span]) -> tuple[Span, ...]:
+    """Return the spans of a splice, each with its last byte as a span of its own. The ranges become one again.
+
+    A file's checksum covers only the starts of the spans. So it would not tell `ab` and `c` from `a` and `bc`.
+    """
+    if not 1 < len(spans) <= SPANS_MAX // 2:
+        return tuple(spans)
+    halves = [(Span(each.start, each.size - 1), Span(each.start + each.size - 1, 1)) for each in spans]
+    return tuple([half for pair in halves for half in pair if half.size])

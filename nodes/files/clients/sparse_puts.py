@@ -28,6 +28,7 @@ from ..operations import (
     Written,
 )
 from .client import IdClient
+from .layout import with_marked_ends
 from .metadata import MetadataClient, NewFile, refusal
 
 PAGE_SIZE = 4_096
@@ -117,7 +118,7 @@ async def put_sparse(by_id: IdClient, pieces: AsyncIterable[bytes], size: int, f
     async def commit(written: Written) -> Stat:
         if written.size == size:
             return await metadata.change(file.commit(written.inode, written.checksum, written.chunks), Stat)
-        return await _commit_with_holes(metadata, written, tuple(finder.spans), size, file)
+        return await _commit_with_holes(metadata, written, with_marked_ends(finder.spans), size, file)
 
     return await by_id.upload(_without_holes(pieces, finder), begun, size, commit)
 

@@ -36,7 +36,6 @@ from .names import MountedNames, Shown
 from .nodes import Node
 from .open_file import Descriptor, OpenFile
 from .page_cache import PageCache
-from .pinned_pages import CHILD_HANDLE
 from .protocol import Feature, KernelChannel, KernelRequest, Opcode
 from .remote import refusal
 
@@ -223,15 +222,31 @@ class FuseCalls:
             del self._running[request.unique]
             self._interrupted.discard(request.unique)
 
+    async def stop_and_store(self) -> bool:
+        """Stop, and store all that programs have written, also into mappings. Return whether nothing is lost."""
+        lost = None
+        with suppress(OSError):  # the kernel has ended the mount, so no file is mapped
+            lost = await self._cache.collect(self._files.all_open())
+        await self._refuse_calls()
+        try:
+            await self._files.store_all()
+        except OSError as error:
+            self._say(f"an open file could not be stored: {error}")
+            return False
+        return lost is None
+
+    async def _refuse_calls(self) -> None:
+        self._is_stopped = True
+        if self._running:
+            await asyncio.wait(self._running.values())
+
     async def stop(self, *, is_unmounted: bool = False) -> None:
         """Refuse all further calls, and wait for those in progress.
 
         `is_unmounted`: the kernel has ended the mount, and has discarded the releases that were still to come. Those
         are made up for. After a forced unmount a program may be in the middle of a file, which must not be stored.
         """
-        self._is_stopped = True
-        if self._running:
-            await asyncio.wait(self._running.values())
+        await self._refuse_calls()
         await self._cache.stop()
         for handle, descriptor in list(self._files.descriptors.items()):
             if is_unmounted and descriptor.is_closed:
@@ -458,13 +473,12 @@ class FuseCalls:
             owner = group = None
         time_ns = None
         if given & protocol.FATTR_SIZE:
-            old_size = node.size
             if given & protocol.FATTR_FH:
                 await self._files.truncate(handle, size)
                 file = self._files.descriptors[handle].file
             else:
                 file = await self._names.truncate(node, size, call.request.thread)
-            await self._cache.after_truncation(node, file, old_size)
+            await self._cache.after_truncation(node, file)
         elif given & protocol.FATTR_MTIME_NOW:
             time_ns = time.time_ns()
         elif given & protocol.FATTR_MTIME:
@@ -515,9 +529,6 @@ class FuseCalls:
     # --- open files
     async def _open(self, call: _Call) -> bytes:
         (flags,) = protocol.WORD_IN.unpack_from(call.request.body)
-        if call.request.thread in self._cache.pinned.children:  # a flush would wait for the call that needs the child
-            self._cache.pinned.note_open(call.node)
-            return protocol.OPEN_OUT.pack(CHILD_HANDLE, protocol.FOPEN_KEEP_CACHE | protocol.FOPEN_NOFLUSH)
         return await self._open_out(await self._files.open(call.node, flags, call.request.thread), flags)
 
     async def _create(self, call: _Call) -> bytes:
@@ -548,7 +559,7 @@ class FuseCalls:
         descriptor.opener = process_of(descriptor.opener) or descriptor.opener  # the thread may end before the `close`
         await self._cache.open(descriptor, flags)
         if flags & os.O_TRUNC:
-            await self._cache.after_truncation(descriptor.node, descriptor.file, descriptor.node.size)
+            await self._cache.after_truncation(descriptor.node, descriptor.file)
         way = 0 if descriptor.is_cached else protocol.FOPEN_DIRECT_IO
         return protocol.OPEN_OUT.pack(handle, way | protocol.FOPEN_KEEP_CACHE)
 
@@ -556,6 +567,7 @@ class FuseCalls:
         """Serve a direct read(2), or fill the kernel's cache: then the request has no owner."""
         handle, offset, size, request_flags, _ = protocol.IO_IN.unpack_from(call.request.body)
         if request_flags & protocol.READ_LOCKOWNER:
+            await self._cache.check_direct_read(self._files.descriptors[handle], size, call.request.thread)
             return await self._files.read(handle, offset, size)
         return await self._cache.read(handle, offset, size, call.request.thread)
 
@@ -631,9 +643,6 @@ class FuseCalls:
         await self._files.store_all()
 
     async def _release(self, call: _Call) -> None:
-        if _handle(call) == CHILD_HANDLE:
-            self._cache.pinned.note_release(call.node)
-            return
         descriptor = self._files.descriptors[_handle(call)]
         try:
             await self._locks.release(_handle(call))

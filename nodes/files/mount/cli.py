@@ -11,7 +11,17 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.common import INTERRUPTED, OK, DirOption, TopologyOption, catch_signals, find_running, say, seconds
+from zactor.cli.common import (
+    FAILED,
+    INTERRUPTED,
+    OK,
+    DirOption,
+    TopologyOption,
+    catch_signals,
+    find_running,
+    say,
+    seconds,
+)
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.replication.client import GIVE_UP_S
@@ -38,10 +48,15 @@ def mount(
     no_shared_mmap: Annotated[
         bool, typer.Option("--no-shared-mmap", help="Refuse shared memory mappings (MAP_SHARED) with ENODEV.")
     ] = False,
+    allow_twice: Annotated[
+        bool,
+        typer.Option("--allow-twice", help="Mount files that are mounted here already. `mv` between them deletes."),
+    ] = False,
 ) -> None:
     """Mount the files on a local folder, until Ctrl-C or `fusermount3 -u DIR`.
 
-    A written file is stored when it is closed or synced.
+    A written file is stored when it is closed or synced, and when a signal ends the mount. The exit code is 1 if the
+    end of the mount has lost what a program had written.
     """
     from zactor.home.keyfile import KeyHome
     from zactor.live.net.openfiles import raise_limit
@@ -69,7 +84,9 @@ def mount(
     point.check()
     raise_limit()
     calm_allocator()
-    options = MountOptions(cache_s, allow_other, local_locks, has_shared_mappings=not no_shared_mmap)
+    options = MountOptions(
+        cache_s, allow_other, local_locks, has_shared_mappings=not no_shared_mmap, allows_twice=allow_twice
+    )
 
     async def serve() -> int:
         caught: list[int] = []
@@ -81,7 +98,7 @@ def mount(
 
         async with AsyncFiles(home) as files:
             catch_signals(stop)
-            await serving.serve(
+            is_whole = await serving.serve(
                 Remote(files, say, timeout_s),
                 point,
                 drafts,
@@ -91,6 +108,8 @@ def mount(
                 on_mounted=lambda: typer.echo(f"{home.name}: mounted on {point.folder}"),
                 stopping=stopping,
             )
+        if not is_whole:
+            return FAILED
         return INTERRUPTED if signal.SIGINT in caught else OK
 
     try:

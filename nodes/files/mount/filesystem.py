@@ -72,6 +72,7 @@ class MountOptions(NamedTuple):
     has_local_locks: bool = False
     is_read_only: bool = False  # its key has only the right `read`
     has_shared_mappings: bool = True
+    allows_twice: bool = False
 
 
 class _Retry:
@@ -493,23 +494,22 @@ class MountedFiles:
         if first_error is not None:
             raise first_error
 
-    async def close(self) -> None:
-        """End the mount. Files that are still open lose their changes."""
+    async def close(self) -> bool:
+        """End the mount. Files that are still open lose their changes. Return whether there were none."""
         for timer in self._append_timers.values():
             timer.cancel()
         for thread in list(self._retries):
             self.end_retry(thread)
         if self._background:
             await asyncio.wait(self._background)
+        is_whole = True
         for file in self.all_open():
-            if file.change is not None and file.has_name:
+            has_writes = any(each.has_changes and not each.is_locked_out for each in file.descriptors)
+            if file.change is not None and file.has_name and has_writes:
                 self.remote.say(f"{file.node} was still open when the mount ended, so its unsaved changes are lost")
-            elif file.has_name and any(each.may_map and each.node.pages.has_faults for each in file.descriptors):
-                self.remote.say(
-                    f"{file.node} was still open when the mount ended, so anything written through mmap since the "
-                    "last msync is lost"
-                )
+                is_whole = False
             await file.close()
+        return is_whole
 
     async def store_now(self, file: OpenFile, caller: Descriptor | None = None) -> None:
         """Store a file that stays open, and raise a failure. An append is not tried again: it might arrive twice."""

@@ -31,9 +31,9 @@ from ..messages import TooMany
 from ..metaserver.locks import LockTable
 from ..operations import LOCK_END, Done, DropLocks, FileLock, GetLock, Guard, LockState, SetLock
 from .filesystem import MountedFiles
+from .mappings import has_writable_mapping
 from .nodes import Node
 from .open_file import Descriptor, OpenFile
-from .pinned_pages import has_writable_mapping
 from .remote import LockLease, Seen, refusal
 
 POLLS_S = Backoff(0.005, 0.1)

@@ -17,6 +17,8 @@ from zactor.errors import UserError
 from zactor.system.mounts import MOUNTS, has_open_to_write
 from zactor.system.support import require_linux
 
+from .filesystem import MountOptions
+
 SUBTYPE = "zactor"
 DEVICE = Path("/dev/fuse")
 UNMOUNTER = "fusermount3"
@@ -39,6 +41,9 @@ class _MountEntry(NamedTuple):
     number: int
     device: bytes
     kind: str
+    folder: str
+    source: str
+    options: list[str]
 
 
 def require_fuse() -> None:
@@ -71,12 +76,9 @@ class MountPoint:
         entry = self._top_entry()
         if entry is None or entry.kind != f"fuse.{SUBTYPE}":
             return False
-        try:
-            os.statvfs(self.folder)
-        except OSError as error:
-            if error.errno in (errno.ENOTCONN, errno.ECONNABORTED):
-                self._unmount()
-                return True
+        if _is_dead(self.folder):
+            self._unmount()
+            return True
         raise UserError(f"{self.folder} is mounted already; unmount it with: {UNMOUNTER} -u {self.folder}")
 
     def check(self) -> None:
@@ -90,13 +92,16 @@ class MountPoint:
         if names:
             raise UserError(f"{self.folder} is not empty, and a mount would hide its files; give an empty folder")
 
-    def mount(self, name: str, *, allows_others: bool, is_read_only: bool = False) -> int:
-        """Mount the folder, and return the descriptor on which the kernel sends its requests. Raises `UserError`."""
-        source = re.sub(r"[,\\]", "_", name)
+    def mount(self, name: str, wanted: MountOptions) -> int:
+        """Mount the folder, and return the descriptor on which the kernel sends its requests. Raises `UserError`.
+
+        `name` is the topology's name, a colon, and the id of the file system.
+        """
+        source = re.sub(r"[,\\\s]", "_", name)
         options = f"nosuid,nodev,fsname={source},subtype={SUBTYPE}"
-        if is_read_only:  # else a write would fail only at `close`, whose error a shell ignores
+        if wanted.is_read_only:  # else a write would fail only at `close`, whose error a shell ignores
             options += ",ro"
-        if allows_others:
+        if wanted.allows_others:
             options += ",allow_other,default_permissions"
         sys.path[:] = [each for each in sys.path if not Path(each).resolve().is_relative_to(self.folder)]
         ours, theirs = socket.socketpair()
@@ -115,7 +120,27 @@ class MountPoint:
             raise UserError(f"the system has refused to mount {self.folder}: {done.stderr.strip()}")
         os.set_inheritable(descriptors[0], False)
         self.note_mounted()
+        # Only now: of two commands that start together, neither would see the other before.
+        if not wanted.allows_twice and (twin := self._earlier_twin(allows_others=wanted.allows_others)):
+            os.close(descriptors[0])
+            self._unmount()
+            raise UserError(
+                f"these files are mounted on {twin} already, and `mv` between two mounts would delete a file; to have "
+                f"them in both places, run: sudo mount --bind {twin} {self.folder}"
+            )
         return descriptors[0]
+
+    def _earlier_twin(self, *, allows_others: bool) -> str:
+        """Return the folder of a live, earlier mount of our file system that some user sees beside ours, or ""."""
+        ours = self._entry
+        for each in _entries():
+            if ours is None or each.device == ours.device:
+                break
+            is_same = each.kind == ours.kind and f"{ours.source}:".startswith(f"{each.source}:")
+            is_shared = allows_others or not {"allow_other", f"user_id={os.getuid()}"}.isdisjoint(each.options)
+            if is_same and is_shared and not _is_dead(each.folder):
+                return each.folder
+        return ""
 
     def note_mounted(self) -> None:
         """Remember which mount is ours, so that `unmount` ends no later one."""
@@ -148,10 +173,25 @@ class MountPoint:
             raise UserError(f"{self.folder} cannot be unmounted: {done.stderr.strip()}")
 
     def _top_entry(self) -> _MountEntry | None:
-        """Return the latest mount on the folder. The columns are those of proc_pid_mountinfo(5)."""
-        escaped = re.sub(rb"[ \t\n\\]", lambda found: b"\\%03o" % ord(found[0]), os.fsencode(self.folder))
-        for line in reversed(MOUNTS.read_bytes().split(b"\n")[:-1]):
-            columns = line.split(b" ")
-            if columns[4] == escaped:
-                return _MountEntry(int(columns[0]), columns[2], os.fsdecode(columns[columns.index(b"-") + 1]))
-        return None
+        """Return the latest mount on the folder."""
+        return next((each for each in reversed(_entries()) if each.folder == self.folder), None)
+
+
+def _entries() -> list[_MountEntry]:
+    """Return all mounts, the oldest first. The columns are those of proc_pid_mountinfo(5)."""
+    entries = []
+    for line in MOUNTS.read_bytes().split(b"\n")[:-1]:
+        columns = line.split(b" ")
+        folder = re.sub(rb"\\([0-7]{3})", lambda found: bytes([int(found[1], 8)]), columns[4])
+        kind, source, options = map(os.fsdecode, columns[columns.index(b"-") + 1 :][:3])
+        entries.append(_MountEntry(int(columns[0]), columns[2], kind, os.fsdecode(folder), source, options.split(",")))
+    return entries
+
+
+def _is_dead(folder: str) -> bool:
+    """Return whether the process of the mount on a folder has ended."""
+    try:
+        os.statvfs(folder)
+    except OSError as error:
+        return error.errno in (errno.ENOTCONN, errno.ECONNABORTED)
+    return False

@@ -29,6 +29,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from ..clients.layout import with_marked_ends
 from ..clients.source import Source
 from ..messages import (
     FILE_SIZE_MAX,
@@ -522,7 +523,7 @@ class OpenFile:
             return self._send(b"", 0, StoreFile(*fields))
         if draft.dirty.size == self.size:
             return self._send(draft.dirty_bytes(), self.size, StoreFile(*fields))
-        spans = tuple([Span(start, end - start) for start, end in draft.dirty])
+        spans = with_marked_ends([Span(start, end - start) for start, end in draft.dirty])
         change = SpliceFile(*fields, kept_size=draft.kept_size, size=self.size, spans=spans)
         return self._send(draft.dirty_bytes(), draft.dirty.size, change)
 

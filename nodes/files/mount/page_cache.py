@@ -7,10 +7,11 @@ is fast, keeps appends whole, and lets each reader have its own version. But it 
   lost without an error. The kernel drops all pages at each `mmap` of a direct descriptor.
 - A direct write goes past a page that a mapping may change, and that then comes back with the old bytes.
 
-So a descriptor that can carry a writable mapping is cached, and so are those that open beside it (`_needs_cache`). The
-kernel then writes through its pages, as it does for JuiceFS. Nothing drops pages that need not go: no `open`, and no
-new mtime (`for_kernel`). `pinned_pages.py` spares them in further cases. If a page may have missed a write, the mount
-leaves the bytes of that write out of the page until the kernel has dropped it (`pages.py`).
+So a descriptor that reads is cached, and so is a writer beside one that can carry a mapping (`_needs_cache`). The
+kernel then writes through its pages, as it does for JuiceFS. A reader is direct only with `O_APPEND` or `O_DIRECT`, or
+beside a database, and its reads into a mapping are refused. Nothing drops pages that need not go: no `open`, and no new
+mtime (`for_kernel`). If a page may have missed a write, the mount leaves the bytes of that write out of the page until
+the kernel has dropped it (`pages.py`).
 
 The kernel asks for the attributes before each cached `read`. At that moment the mount looks for appends, and checks
 that the cache has the reader's version. After a lock has split a node, the cache has the newest version, and a cached
@@ -34,16 +35,16 @@ from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
-from zactor.system.mounts import O_DIRECT, parent_of, process_of
+from zactor.system.mounts import O_DIRECT, process_of
 
 from ..operations import Stat
 from .extents import Extents
 from .filesystem import CHECK_S, MountedFiles
+from .mappings import fills_mapping, has_writable_mapping, is_mapped
 from .names import Shown
 from .nodes import Node
 from .open_file import Descriptor, OpenFile, stale
 from .pages import MissedWrite
-from .pinned_pages import PinnedPages, has_writable_mapping, is_mapped
 from .protocol import KernelChannel
 
 READ_GAP_S = 1.0
@@ -90,7 +91,6 @@ class PageCache:
         self.has_shared_mappings = False  # the kernel allows them; without them each descriptor is direct
         self.reads: dict[int | Descriptor, _CachedRead] = {}
         """By thread, or by descriptor if the thread is unknown. The thread's next request but for pages removes it."""
-        self.pinned = PinnedPages(channel, files)
         self._channel = channel
         self._files = files
         self._is_holder = is_holder
@@ -98,7 +98,6 @@ class PageCache:
         self._turns: WeakValueDictionary[Node, asyncio.Lock] = WeakValueDictionary()
         self._last_reads: WeakValueDictionary[Node, asyncio.Lock] = WeakValueDictionary()  # of pages at the end
         self._drops: dict[asyncio.Task[None], Node] = {}  # those for which no request waits to the end
-        self._arriving: dict[asyncio.Event, Node] = {}  # set when the file has got the pages of a request
         self._lent: dict[Node, asyncio.TimerHandle] = {}
 
     # --- opening and closing
@@ -114,23 +113,25 @@ class PageCache:
                 if node.pages.are_outdated:
                     await self._drop_all(node)
 
-    async def _needs_cache(self, descriptor: Descriptor) -> bool:
-        """Return whether a new descriptor may meet a writable mapping, of its own file or as the target of a read.
+    @staticmethod
+    async def _needs_cache(descriptor: Descriptor) -> bool:
+        """Return whether a new descriptor may meet a writable mapping, as the target of a read or of its own file.
 
         Beside a writer that takes locks and has no writable mapping, as a database, a reader is direct. So it keeps
         its version without ever waiting for a turn.
         """
-        if descriptor.may_map or not self._mappable:
-            return descriptor.may_map
         siblings = [each for each in descriptor.node.descriptors if each.may_map]
-        if siblings:
-            is_beside_locks = descriptor.may_read and any(each.follows_locks for each in siblings)
-            return not is_beside_locks or await has_writable_mapping(descriptor.node)
-        if not descriptor.may_read:
-            return False
-        targets = [each for each in self._mappable if each.file.size]
-        owners = {each.opener for each in targets if each.node.pages.has_faults or not each.follows_locks}
-        return bool(owners) and (descriptor.opener in owners or parent_of(descriptor.opener) in owners)
+        if not descriptor.may_write and any(each.follows_locks for each in siblings):
+            return await has_writable_mapping(descriptor.node)
+        return descriptor.may_read or bool(siblings)
+
+    async def check_direct_read(self, descriptor: Descriptor, size: int, thread: int) -> None:
+        """Refuse a direct `read` into a mapping of a file of this mount."""
+        ids = {each.node.id for each in self._mappable if each.node.pages.may_exist}
+        if ids and await fills_mapping(thread, size, ids):
+            text = "a direct read into a memory-mapped file could lose bytes; read into ordinary memory, and copy that"
+            self._files.remote.say(f"{descriptor.node}: {text}")
+            raise OSError(errno.EINVAL, text)
 
     def close(self, descriptor: Descriptor) -> None:
         """Forget a descriptor that was released. The pages go if they have a version that has gone with it."""
@@ -420,10 +421,8 @@ class PageCache:
         if self._drops and not self._files.cut_writes.size_so_far(descriptor):  # a drop may wait for the next piece
             await self.settle_file(descriptor.file)
 
-    async def after_truncation(self, node: Node, file: OpenFile, old_size: int) -> None:
+    async def after_truncation(self, node: Node, file: OpenFile) -> None:
         """Drop the pages of a file's other nodes. The kernel sends no page of this node before it has the answer."""
-        if node.size != old_size and await self.pinned.may_exist(node):
-            await self.pinned.grow(node, old_size, node.size)
         self._drop_others(node, file)
         others = [each.node for each in file.descriptors if each.node is not node]
         if others:
@@ -434,19 +433,11 @@ class PageCache:
         descriptor = self._files.descriptors[handle]
         node = descriptor.node
         node.pages.arrivals += 1
-        if self.has_shared_mappings:
-            self.pinned.note_page(node)
-        has_arrived = asyncio.Event()
-        self._arriving[has_arrived] = node
-        try:
-            if node.is_split and not node.has_other_pages:
-                behind = [each for each in node.descriptors if each.may_map and each.file is not node.file]
-                mappers = [each for each in behind if each is descriptor or await is_mapped(node, [each.opener])]
-                await self._files.displace(mappers)
-            await self._files.write_pages(handle, content, offset)
-        finally:
-            del self._arriving[has_arrived]
-            has_arrived.set()
+        if node.is_split and not node.has_other_pages:
+            behind = [each for each in node.descriptors if each.may_map and each.file is not node.file]
+            mappers = [each for each in behind if each is descriptor or await is_mapped(node, [each.opener])]
+            await self._files.displace(mappers)
+        await self._files.write_pages(handle, content, offset)
         self._drop_others(node, descriptor.file)
 
     def _drop_others(self, node: Node, file: OpenFile) -> None:
@@ -490,18 +481,10 @@ class PageCache:
         first_error = None
         for node in {each.node: None for file in files for each in file.descriptors if each.node is not but}:
             writers = [each for each in node.page_writers if not each.is_broken]
-            await self._collect(node)
+            if node.page_writers and node.pages.may_exist:
+                await self._drop_all(node)
             first_error = first_error or next((each.error for each in writers if each.is_broken), None)
         return first_error
-
-    async def _collect(self, node: Node) -> None:
-        if not node.page_writers or not node.pages.may_exist:
-            return
-        if await self.pinned.may_exist(node) and await self.pinned.fetch(node):
-            for has_arrived in [event for event, each in self._arriving.items() if each is node]:
-                await has_arrived.wait()
-        else:
-            await self._drop_all(node)
 
     def after_request(self, node: Node) -> None:
         """Begin to drop pages that have changes which were discarded."""

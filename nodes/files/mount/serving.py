@@ -32,8 +32,11 @@ async def serve(
     options: MountOptions,
     on_mounted: Callable[[], None],
     stopping: asyncio.Event,
-) -> None:
-    """Serve a mount until it is unmounted, or `stopping` is set. `folder` takes drafts and notes."""
+) -> bool:
+    """Serve a mount until it is unmounted, or `stopping` is set. `folder` takes drafts and notes.
+
+    Return whether the end has lost nothing that programs had written.
+    """
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
     try:
         await remote.metadata.check_ids()
@@ -42,7 +45,7 @@ async def serve(
     if not options.is_read_only:
         await clean_up(remote, folder)
     files = MountedFiles(remote, folder, point.still_writes, options)
-    mounting = partial(point.mount, name, allows_others=options.allows_others, is_read_only=options.is_read_only)
+    mounting = partial(point.mount, f"{name}:{remote.metadata.origin or 0:x}", options)
     channel = KernelChannel(await asyncio.to_thread(mounting))
     calls = FuseCalls(channel, files, remote.say)
     is_unmounted = False
@@ -58,9 +61,11 @@ async def serve(
         try:
             await asyncio.to_thread(point.unmount)  # the kernel may call the mount meanwhile
         finally:
+            is_stored = not stopping.is_set() or await calls.stop_and_store()
             await calls.stop(is_unmounted=is_unmounted)
             channel.close()
-            await files.close()
+            is_whole = await files.close()
+    return is_stored and is_whole
 
 
 async def _either(*events: asyncio.Event) -> None:

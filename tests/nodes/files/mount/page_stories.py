@@ -171,16 +171,13 @@ def test_a_write_behind_an_append_of_another_mount_leaves_no_zeros_in_the_cache(
 
 
 # --- what stores a file has its pages
-@pytest.mark.parametrize("has_direct_reader", [False, True])
 @pytest.mark.parametrize("mode", ["r+b", "a+b"])
 @pytest.mark.parametrize("call", ["rename", "rename of the folder", "link", "unlock", "shared unlock", "fsync"])
-def test_a_call_that_publishes_a_file_has_its_mapped_pages(both, call, mode, has_direct_reader):
+def test_a_call_that_publishes_a_file_has_its_mapped_pages(both, call, mode):
     a, b = both
     (a / "d").mkdir()
     (a / "d/f").write_bytes(b"old" * 9_000)
-    (a / "source").touch()
     with (
-        open(a / "source" if has_direct_reader else os.devnull),
         (a / "d/f").open(mode) as file,
         mmap.mmap(file.fileno(), 0) as mapping,
     ):
@@ -298,7 +295,44 @@ def test_a_discarded_write_leaves_the_cache(both):
         assert os.pread(reader.fileno(), 9, 0) == b"old"
 
 
+SHRINKER = """
+import os, select, sys
+while not select.select([0], [], [], 0)[0]:
+    for size in (1 << 23, 1 << 22):
+        os.truncate(sys.argv[1], size + 4096)
+"""
+
+
+def test_a_read_into_a_mapping_survives_a_truncation_of_the_unmapped_end(both):
+    a, b = both
+    size = 1 << 22
+    (a / "source").write_bytes(b"x" * size)
+    (a / "target").write_bytes(bytes(size))
+    with (a / "source").open("rb", 0) as source, (a / "target").open("r+b") as target:
+        shrinker = elsewhere(SHRINKER, a / "target")
+        with mmap.mmap(target.fileno(), size) as mapping:
+            for _ in range(10):
+                mapping[:] = bytes(size)
+                source.seek(0)
+                assert source.readinto(mapping) == size
+                assert mapping.find(b"\0", 0) == -1
+        shrinker.communicate()
+    assert (b / "target").read_bytes()[:size] == b"x" * size
+
+
 # --- refusals
+def test_a_direct_read_is_refused_only_into_a_mapping(both):
+    a, _ = both
+    (a / "source").write_bytes(b"new")
+    (a / "target").write_bytes(b"old")
+    with (a / "source").open("a+b", 0) as source, (a / "target").open("r+b") as target:
+        source.seek(0)
+        with mmap.mmap(target.fileno(), 0) as mapping:
+            with pytest.raises(OSError, match=os.strerror(errno.EINVAL)):
+                source.readinto(mapping)
+            assert (source.read(), mapping[:]) == (b"new", b"old")
+
+
 def test_the_flag_refuses_shared_mappings_only():
     Path("c/refused").write_bytes(b"old")
     with open("c/refused", "r+b") as file:

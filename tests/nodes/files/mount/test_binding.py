@@ -21,6 +21,7 @@ import pytest
 from nodes.files.mount import binding, mount_point, protocol
 from nodes.files.mount.binding import FuseCalls
 from nodes.files.mount.cli import local_folder
+from nodes.files.mount.filesystem import MountOptions
 from nodes.files.mount.mount_point import MountPoint, require_fuse
 from nodes.files.mount.protocol import KernelChannel, KernelRequest, Opcode
 from nodes.files.operations import Settings
@@ -164,7 +165,7 @@ def test_a_mount_searches_its_own_folder_neither_for_programs_nor_for_modules(tm
     install(tmp_path / "disk" / "bin")
 
     with pytest.raises(UserError, match="-o in system"):
-        point.mount("disk", allows_others=False)
+        point.mount("disk", MountOptions())
     with pytest.raises(UserError, match="-u in system"):
         point._unmount()
     assert sys.path == others

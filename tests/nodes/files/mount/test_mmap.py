@@ -154,18 +154,6 @@ async def test_the_loss_of_many_pages_in_flight_is_printed_once(m):
     assert (numbers, len(m.said)) == ([errno.ESTALE] * 3, 1)
 
 
-@pytest.mark.parametrize("flags", [os.O_RDONLY, os.O_RDWR])
-@with_mounts
-async def test_a_mount_that_ends_names_the_files_whose_pages_the_kernel_may_still_have(m, flags):
-    await m.files.put(b"old", "/f")
-    mount = m.mount()
-    await Mapping(mount, m.said).map(flags=flags)
-
-    await mount.close()
-
-    assert ["/f was still open" in text for text in m.said] == [True] * (flags == os.O_RDWR)
-
-
 @with_mounts
 async def test_only_the_latest_losses_are_remembered(m, monkeypatch):
     monkeypatch.setattr(filesystem, "LOSSES_MAX", 1)

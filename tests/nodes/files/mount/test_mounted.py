@@ -33,7 +33,7 @@ fails() { local text=$1 said; shift; if said=$("$@" 2>&1); then return 1; fi; gr
 mount_on() {
     mkdir -p "$1" 2> /dev/null || true
     : > "$1.log"
-    zactor fs mount "$@" >> "$1.log" 2>&1 &
+    zactor fs mount "$@" --allow-twice >> "$1.log" 2>&1 &
     mounted=$!
     soon grep -q 'mounted on' "$1.log"
 }
@@ -563,8 +563,18 @@ grep -q 'removed the dead mount' a.log
 read -r < <(exec python -uc "$hold" a/exclusive x)
 kill $mounted
 wait $mounted
-grep -q '/exclusive was still open' a.log
-[ "$(ls a b | xargs)" = 'a: b: f lock' ]
+[ "$(ls a | xargs)$(cat b/exclusive)" = part ]
+
+mkdir second
+fails "mounted on $PWD/b already" zactor fs mount second
+[ -z "$(ls second)" ]
+
+mount_on a
+read -r < <(exec python -uc "$hold" a/f w)
+echo other > b/f
+kill $mounted
+wait $mounted && false || [ $? = 1 ]
+grep -q '/f was still open' a.log
 
 mount_on a
 fusermount3 -u a

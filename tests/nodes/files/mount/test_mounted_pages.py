@@ -17,7 +17,7 @@ mount_on b
 mount_on c --no-shared-mmap
 cp "$REPOSITORY/tests/nodes/files/mount/page_stories.py" .
 python -m pytest -q --tb=short -p no:zactor page_stories.py
-[ -z "$(grep -hv 'mounted on\|is not stored\|straight into\|discarded: another writer' a.log b.log c.log)" ]
+[ -z "$(grep -hv 'mounted on\|is not stored\|could lose bytes\|discarded: another writer' a.log b.log c.log)" ]
 """
 
 MIXED = r"""
@@ -30,7 +30,7 @@ for seed in 1 2; do
     mix a $seed | diff expected -
     diff -r plain/$seed b/$seed
 done
-[ -z "$(grep -hv 'mounted on\|straight into' a.log b.log)" ]
+[ -z "$(grep -hv 'mounted on' a.log b.log)" ]
 """
 
 UNMOUNT = r"""
@@ -55,9 +55,16 @@ for how in 'forced old' 'clean new'; do
     mount_on a
     taskset -apc 0 $mounted > /dev/null  # then the unmount comes before the mount has read the release
     taskset -c 0 python write.py $how
-    wait $mounted
-    [ "$(zactor fs cat /result)" = "${how#* }" ]
+    wait $mounted && ended=clean || ended=forced  # a mount that has lost bytes exits with 1
+    [ "$ended $(zactor fs cat /result)" = "$how" ]
 done
+
+hold='import mmap, time; kept = mmap.mmap((file := open("a/result", "r+b")).fileno(), 0); kept[:3] = b"end"; print()'
+mount_on a
+read -r < <(exec python -uc "$hold; time.sleep(999)")
+kill $mounted
+wait $mounted
+[ "$(zactor fs cat /result)" = end ]
 """
 
 

@@ -13,7 +13,7 @@ import threading
 import pytest
 
 from nodes.files.messages import XATTRS_SIZE_MAX
-from nodes.files.mount import page_cache, pinned_pages, protocol
+from nodes.files.mount import mappings, page_cache, protocol
 from nodes.files.mount.protocol import Opcode
 from tests.nodes.files.mount.mounts import APPEND, errno_of, with_mounts, write
 from tests.nodes.files.mount.test_binding import ROOT
@@ -66,7 +66,7 @@ async def mapped(m, content: bytes = b"old", mount=None) -> CachingKernel:
 
 
 def pretend_mappings(monkeypatch, *, are_there: bool) -> None:
-    monkeypatch.setattr(pinned_pages, "has_mapped", lambda *_, **__: are_there)
+    monkeypatch.setattr(mappings, "has_mapped", lambda *_, **__: are_there)
 
 
 # --- who uses the cache
@@ -74,11 +74,11 @@ def pretend_mappings(monkeypatch, *, are_there: bool) -> None:
     ("name", "flags", "alone", "beside"),
     [
         (b"f", os.O_RDWR, True, True),
-        (b"f", os.O_RDONLY, False, True),
+        (b"f", os.O_RDONLY, True, True),
         (b"f", os.O_WRONLY, False, True),
         (b"f", os.O_RDWR | os.O_APPEND, False, False),
         (b"f", os.O_RDWR | mounts.O_DIRECT, False, False),
-        (b"g", os.O_RDONLY, False, True),
+        (b"g", os.O_RDONLY, True, True),
         (b"g", os.O_WRONLY, False, False),
     ],
 )
@@ -89,18 +89,6 @@ async def test_a_descriptor_is_cached_if_it_may_meet_a_writable_mapping(m, name,
 
     assert await (await CachingKernel(m.b, m.said).start()).is_cached(name, flags) == alone
     assert await kernel.is_cached(name, flags) == beside
-
-
-@with_mounts
-async def test_a_reader_of_another_process_or_after_the_release_is_direct(m):
-    await m.files.put(b"other", "/g")
-    kernel = await mapped(m)
-
-    kernel.thread = OTHER
-    assert not await kernel.is_cached(b"g", os.O_RDONLY)
-    kernel.thread = os.getpid()
-    await kernel.send(Opcode.RELEASE, kernel.node, protocol.NUMBER.pack(kernel.handle))
-    assert not await kernel.is_cached(b"g", os.O_RDONLY)
 
 
 @pytest.mark.parametrize("is_mapped", [False, True])
@@ -328,45 +316,13 @@ async def test_an_unmount_stores_the_pages_of_a_closed_descriptor(m, is_unmounte
     assert await m.stored() == {"f": stored}
 
 
-@pytest.mark.parametrize(("size", "is_told"), [(PAGE + 1, True), (PAGE, False), (1, False)])
 @with_mounts
-async def test_beside_a_direct_reader_the_kernel_hears_of_a_larger_size_first_or_the_mount_warns(
-    m, monkeypatch, size, is_told
-):
-    pretend_mappings(monkeypatch, are_there=True)
-    await m.files.put(b"source", "/g")
-    await m.a.open("/g", os.O_RDONLY)
+async def test_a_stop_stores_the_files_that_are_open(m):
     kernel = await mapped(m)
+    await kernel.write(kernel.node, kernel.handle, b"new")
 
-    await kernel.set(kernel.node, protocol.FATTR_SIZE | protocol.FATTR_FH, handle=kernel.handle, size=size)
-
-    assert kernel.notices == [("store", kernel.node, size - 1, b"\0")] * is_told
-    assert ["may lose bytes" in text for text in m.said] == [True] * (not is_told)
-
-
-@pytest.mark.parametrize(
-    ("reader", "is_source_first", "warnings"),
-    [(os.getpid, True, 1), (os.getppid, True, 1), (lambda: OTHER, True, 0), (os.getpid, False, 0)],
-)
-@with_mounts
-async def test_the_first_page_of_a_mapping_warns_if_its_process_has_a_direct_reader(
-    m, reader, is_source_first, warnings
-):
-    await m.files.put(b"source", "/g")
-    await m.files.put(b"old", "/f")
-    kernel = await CachingKernel(m.a, m.said).start()
-    if not is_source_first:
-        await kernel.map()
-    kernel.thread = reader()
-    await kernel.is_cached(b"g", os.O_RDONLY)
-    kernel.thread = os.getpid()
-    if is_source_first:
-        await kernel.map()
-
-    await kernel.write_back(b"one")
-    await kernel.write_back(b"two")
-
-    assert ["a read from /g straight into that mapping" in text for text in m.said] == [True] * warnings
+    assert await kernel.calls.stop_and_store()
+    assert await m.stored() == {"f": b"new"}
 
 
 # --- versions
@@ -511,15 +467,13 @@ async def test_an_attribute_that_is_too_large_is_not_supported_and_the_mount_say
     assert "user.a is not stored" in m.said[0]
 
 
-def test_the_mappings_and_descriptors_of_a_process_are_found():
+def test_the_mappings_of_a_process_are_found():
     threads = [threading.get_native_id()]
     with open(libc.memfd_create(), "r+b") as file:
         file.truncate(1)
         inode = os.fstat(file.fileno()).st_ino
-        assert mounts.descriptors_of([OTHER, *threads], inode) == [f"/proc/{threads[0]}/fd/{file.fileno()}"]
         assert (mounts.has_mapped(threads, inode), mounts.has_mapped([OTHER], inode)) == (False, True)
         for access in (mmap.ACCESS_READ, mmap.ACCESS_COPY, mmap.ACCESS_WRITE):
             with mmap.mmap(file.fileno(), 1, access=access):
                 found = mounts.has_mapped(threads, inode), mounts.has_mapped(threads, inode, to_write=True)
             assert found == (True, access == mmap.ACCESS_WRITE)
-    assert (mounts.parent_of(threads[0]), mounts.parent_of(OTHER)) == (os.getppid(), None)

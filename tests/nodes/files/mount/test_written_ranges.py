@@ -515,3 +515,16 @@ async def test_copies_and_snapshots_keep_their_ranges_when_the_file_is_written(m
     assert (await m.files.usage()).stored == before + 3
     assert await m.files.read("/both") == patched(content, 4, b"new") + await m.files.read("/.snapshots/s/f")
     assert await read(m.b, "/.snapshots/s/f") == content
+
+
+@with_mounts
+async def test_writes_that_differ_only_in_their_sizes_give_different_checksums(m):
+    for path, pieces in (("/a", (b"ab", b"c")), ("/b", (b"a", b"bc"))):
+        await m.files.put(b"0123456789", path)
+        handle = await m.a.open(path, os.O_RDWR)
+        for piece, offset in zip(pieces, (0, 5), strict=True):
+            await m.a.write(handle, piece, offset)
+        await m.a.close_file(handle)
+
+    assert (await m.files.stat("/a")).checksum != (await m.files.stat("/b")).checksum
+    assert len((await m.files.open("/a", pin=False)).ranges) == 4
