@@ -194,6 +194,7 @@ async def test_a_store_that_makes_room_for_its_ranges_keeps_to_the_limit_of_span
         for start in starts:
             await m.a.write(handle, b"x", start)
             content = patched(content, start, b"x")
+    monkeypatch.setattr("nodes.files.clients.layout.SPANS_MAX", most)
     for name, value in (("RANGES_MAX", 23), ("SPARE_RANGES", 6), ("SPANS_MAX", most)):
         monkeypatch.setattr(open_file, name, value)
     monkeypatch.setattr(splicing, "RANGES_MAX", 23)
