@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from zactor.actor import Actor
-from zactor.errors import Corrupt, DiskFull, Failure
-from zactor.kernel.formats.wire import RemoveRecordings
-from zactor.message import Message, Ref
+from zactor.errors import Corrupt, DiskFull
+from zactor.message import Message
 from zactor.replication.logfiles import TAKEN
 from zactor.stateful.entities.store import recordings_of
 from zactor.stateful.erasing.messages import CheckPurge, PurgeProgress, PurgeRecordings
+from zactor.stateful.erasing.recordings import remove_other_recordings
 from zactor.world import List
 
 from .copyfolder import GIVEN_UP, REPLACED
@@ -33,9 +33,6 @@ if TYPE_CHECKING:
 
 PURGED = "purged"
 """The file with the stamp of the last purge."""
-
-ANSWER_NS = 3 * 10**9
-"""The time for the process of another node to remove its recordings."""
 
 CATCH_UP_S = 2.0
 """The delay before a missed purge is made up. A process that was paused first records the frames that have waited."""
@@ -89,32 +86,9 @@ class ProcessPurges:
         """Answer the caller of a purge."""
         if isinstance(message, CheckPurge):
             return await self._check(message.indexes)
-        failures = await self._purge_others() if message.is_for_all else []
+        failures = await remove_other_recordings(self._placement, self._node) if message.is_for_all else []
         own = await self._purge_recordings(max(message.stamp, self.stamp + 1))  # the caller's clock may be behind
         return msgspec.structs.replace(own, blocked=(*own.blocked, *failures))
-
-    async def _purge_others(self) -> list[str]:
-        """Have the processes of all other nodes remove their recordings. A caller with a key file knows none."""
-        if (recordings := recordings_of(self._placement)) is None:
-            return []
-        kernel = self._cell.kernel
-        running, idle_hosts = recordings.processes()
-        own = {process for name, process in kernel.peers.nodes.items() if name.partition("/")[0] == self._node}
-        instances = {process: name for name, process in kernel.peers.nodes.items() if process not in own}
-        asks = {}
-        for process in sorted(instances.keys() & running):
-            target: Ref[Any] = Ref(process)
-            target.peer = kernel.peers.link_to(instances[process])  # the kernel finds only nodes by name
-            asks[process] = kernel.ask(self._cell, target, RemoveRecordings(), ANSWER_NS)
-        failures = [
-            f"no process runs on the host {host}, which keeps its recordings; purge again" for host in idle_hosts
-        ]
-        for process, ask in asks.items():
-            try:
-                failures += await ask
-            except Failure as error:
-                failures.append(f"{process} has not removed its recording; purge again: {error}")
-        return failures
 
     async def _purge_recordings(self, stamp: int) -> PurgeProgress:
         placement = self._placement
