@@ -86,7 +86,7 @@ class ProcessPurges:
         """Answer the caller of a purge."""
         if isinstance(message, CheckPurge):
             return await self._check(message.indexes)
-        failures = await remove_other_recordings(self._placement, self._node) if message.is_for_all else []
+        failures = await remove_other_recordings(self._cell, self._node) if message.is_for_all else []
         own = await self._purge_recordings(max(message.stamp, self.stamp + 1))  # the caller's clock may be behind
         return msgspec.structs.replace(own, blocked=(*own.blocked, *failures))
 

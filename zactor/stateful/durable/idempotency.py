@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 from zactor.errors import Failure, Refused, UserError
 
+LIFETIME_NS = 24 * 3600 * 10**9
+
 KEY_SIZE_MAX = 255
 """Bytes of an idempotency key."""
 

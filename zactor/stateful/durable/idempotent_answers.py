@@ -18,15 +18,13 @@ import msgspec
 from zactor.message import Message
 from zactor.stateful.durable.client_sessions import ANSWER_SIZE
 from zactor.stateful.durable.entries import IDEMPOTENT, Entries, KeptAnswer
-from zactor.stateful.durable.idempotency import AnswerErased, digest
+from zactor.stateful.durable.idempotency import LIFETIME_NS, AnswerErased, digest
 from zactor.stateful.durable.kept_conversion import SHAPES_SIGN
 from zactor.stateful.erasing.answers import erased_answer
 from zactor.values.comparing import same
 from zactor.values.exact import exact_json
 from zactor.values.notes import own_size
 from zactor.values.secret import Secret, has_secret, marked
-
-LIFETIME_NS = 24 * 3600 * 10**9
 
 KEYS_MAX = 100_000
 SIZE_MAX = 64 << 20

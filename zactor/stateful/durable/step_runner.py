@@ -42,7 +42,7 @@ from zactor.message import Message, Ref
 from zactor.stateful.durable.attempt_hooks import HookedFunction, hooks_of
 from zactor.stateful.durable.attempts import KEY_PARAMETER, Attempt, StepAsk, traits_of, with_attempt
 from zactor.stateful.durable.draining import steps_of
-from zactor.stateful.durable.idempotent_answers import LIFETIME_NS
+from zactor.stateful.durable.idempotency import LIFETIME_NS
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.durable.lost_steps import HELD, SuspectSteps
 from zactor.stateful.durable.outcomes import stored_value
