@@ -102,6 +102,6 @@ class PaxosSnapshots:
         async with actor.saving.hold():
             await storage.adopt()
             actor.core.install(head.index, head.configs)
-            self._parts.log_service.install(head, lambda: actor.sessions.restore(parts))
+            self._parts.log_service.install(head, parts, actor.sessions.restore)
             await self.switch(head)
         actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)

@@ -105,7 +105,7 @@ class RaftSnapshots:
             async with actor.saving.hold():
                 await storage.adopt()
                 raft.install(head.members, head.index, head.term, head.kept_out)
-                self._parts.log_service.install(head, lambda: self.restore(parts))
+                self._parts.log_service.install(head, parts, self.restore)
                 await storage.switch(head, raft.hard_state, ())
             actor.log.info("snapshot_installed", index=head.index, by=source, rule=self.rule)
         actor.send_to(source, SnapshotTaken(term=raft.term, last_index=head.index))

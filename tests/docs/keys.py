@@ -243,7 +243,8 @@ KEYS: dict[str, dict[str, Key]] = {
         ),
         "also": Key(
             "also: [stall_disk]",
-            "Additional faults to inject at random: any of `busy`, `far`, `narrow`, `stall_disk` and `wrong_clock`.",
+            "Additional faults to inject at random: any of `busy`, `fail_restore`, `far`, `narrow`, `stall_disk` "
+            "and `wrong_clock`.",
         ),
         "paths": Key(
             'paths: [{between: [store/0, "*"], delay: 75ms, bandwidth: 2Mbit/s}]',
@@ -376,6 +377,8 @@ FAULT_EFFECTS = {
     "stall_disk": "Blocks all syncs.",
     "full_disk": "Leaves no free space on the disk.",
     "fail_sync": "Makes the next syncs fail.",
+    "fail_restore": "Breaks off the next snapshots that a Raft or Paxos peer gets, at a drawn point of `restore`. "
+    "The peer halts, and is restarted after 2 s.",
     "misdirect": "Makes the next reads return other bytes of the disk.",
     "rot": "Changes synced bytes.",
     "step": "Sets the clock to another time.",

@@ -23,3 +23,15 @@ def test_a_trial_draws_all_half_faults_and_a_seed_counts(trial: str) -> None:
 
     assert (result.verdict, result.because) == ("ok", "")
     assert {fault.do for seed in range(1, 21) for fault in plan_of(topology, seed).faults} >= HALF_FAULTS
+
+
+@pytest.mark.parametrize("system", ["raft", "paxos"])
+def test_a_store_stays_linearizable_while_restores_break_off(system: str) -> None:
+    topology = load(TRIALS / f"{system}-restores-trial.yaml")
+
+    for seed in range(1, 31):
+        result = run(topology, plan_of(topology, seed))
+        assert (result.verdict, result.because) == ("ok", "")
+        if result.acted.get("fail_restore"):
+            return
+    pytest.fail("no restore has broken off")

@@ -413,3 +413,21 @@ def test_the_others_go_on_when_only_the_leader_halts(group_of, kind):
     assert (group.degraded(), group.hosted(leader).sum) == ([leader], 1)
     group.restart(leader)
     assert (group.sums(), group.degraded()) == ([7] * 3, [])
+
+
+@both
+def test_the_simulator_breaks_a_restore_off_and_restarts_the_peer(group_of, kind):
+    group = group_of(kind, Tally, snapshot_bytes=500, keep_bytes=0)
+    group.do(b"5")
+    late = group.followers()[0]
+    group.stage.do("fail_restore", late)
+    group.stage.kill(late, stay=True)
+    for _ in range(30):
+        group.do(b"1")
+    group.stage.start(late)
+    group.stage.until(lambda: bool(group.stage.logged("machine_halted", late)))
+
+    with pytest.raises(Unavailable, match="fail_restore has broken the snapshot off"):
+        group.stage.ask(late, Query(body=b"", level="eventual"))
+    group.stage.run(3.0)
+    assert (group.sums(), group.degraded()) == ([35] * 3, [])

@@ -246,7 +246,7 @@ BREAKING = ("kill", "power", "blink", "pause", "partition", "cut", "refuse", "lo
 
 
 @pytest.mark.extra(but_every=3)
-@pytest.mark.parametrize("kind", FAULTS)
+@pytest.mark.parametrize("kind", [each for each in FAULTS if each != "fail_restore"])  # see tests/replication
 def test_each_fault_acts_and_is_counted_where_it_does(kind: str) -> None:
     at = "10ms" if kind == "full_disk" else "1s"  # the only file does not grow after its first write
     faults = f"{{at: {at}, do: {kind}, {ACTS[kind][1:]}, {{at: 5s, do: kill, node: register}}"  # it reads its disk

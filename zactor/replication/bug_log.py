@@ -34,11 +34,14 @@ class MachineBugLog:
         self._logged_ns: dict[str, int] = {}  # by method
         self._halt: MachineBug | None = None
         self._place = ""  # the entry at which the machine has halted
+        self.is_simulated = False
+        """The simulator has made `restore` fail, so the halt is no bug."""
 
     def on_bug(self, bug: MachineBug, has_halted: bool) -> None:
         """Log a bug. For a halt within an entry, `on_halt` has to follow, which knows the entry."""
         member = self._member
-        note_bug(member, bug.method, bug.__cause__ or bug)
+        if not self.is_simulated:
+            note_bug(member, bug.method, bug.__cause__ or bug)
         if has_halted:
             self._halt = bug
             if bug.method == "restore":

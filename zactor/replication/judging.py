@@ -28,8 +28,10 @@ def machine_trouble(member: Member[Core]) -> str | None:
 
 
 def members(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[tuple[str, M]]:
-    """Yield the members of that kind with their names."""
-    return ((name, actor) for name, actor in actors.items() if isinstance(actor, kind))
+    """Yield the members of that kind with their names. One that `fail_restore` has halted counts as down."""
+    for name, actor in actors.items():
+        if isinstance(actor, kind) and not (actor.has_group and actor._member_parts.log_service.bug_log.is_simulated):
+            yield name, actor
 
 
 def groups(actors: Mapping[str, Actor], kind: type[M]) -> Iterator[dict[str, M]]:

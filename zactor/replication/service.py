@@ -10,7 +10,7 @@ from `apply`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from inspect import getattr_static
 from typing import TYPE_CHECKING, ClassVar
 
@@ -27,6 +27,7 @@ from .origin import origin_of
 from .protocols import InstalledHead
 from .reads import NEVER_NS, Reads
 from .replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
+from .restore_faults import NO_FAILURE, SIMULATED, drawn_failure, failing_after
 from .restoring import RestoredLog
 from .session_records import SKIPPED, encode_founding, encode_recovery, encode_skip
 from .sessions import Sessions
@@ -132,10 +133,16 @@ class Service:
         self._note_progress(index)
         self._guard.events()  # the events of loading are no news
 
-    def install(self, head: InstalledHead, restore: Callable[[], None]) -> None:
-        """Call `restore` for the leader's snapshot, which has replaced the log. If that fails, the machine halts."""
+    def install(self, head: InstalledHead, parts: Iterator[bytes], restore: Callable[[Iterator[bytes]], None]) -> None:
+        """Give `restore` the leader's snapshot, which has replaced the log. If that fails, the machine halts."""
+        count = drawn_failure(self._actor._cell) if hasattr(self.machine, "snapshot") else NO_FAILURE
+        if count != NO_FAILURE:
+            self.bug_log.is_simulated = True
+            parts = failing_after(count, parts)
         try:
-            restore()
+            restore(parts)
+            if count != NO_FAILURE and self._guard.halt is None:
+                raise Corrupt(SIMULATED)  # the machine has not asked for as many parts
         except Corrupt as error:
             self._guard.halt_in_restore(error)
         self.restored(head)

@@ -267,6 +267,8 @@ class Machine(MemoryDisk):
         self._acted = acted
         self._folders: dict[Key, SimFolder] = {}
         self.failing_syncs = 0  # how many of the next syncs fail
+        self.failing_restores = 0  # how many of the next snapshots from a leader break off
+        self.on_failed_restore: Callable[[Any], None] = lambda _world: None
         self.misdirected_reads = 0  # how many of the next reads return bytes from a wrong place
         self.may_misread: Callable[[], bool] = lambda: True  # whether the budget of faults allows one now
         self.has_misread = False

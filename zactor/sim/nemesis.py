@@ -32,6 +32,9 @@ OF_COMPUTERS = frozenset(
 ENDINGS = frozenset({"kill", "power", "blink", "fail_sync"})
 """The faults that end a process."""
 
+HALTED_NS = 2 * 10**9
+"""The time for which a peer stays halted after `fail_restore`, in which clients may ask it."""
+
 MISREADS_MAX = 12
 """The most misdirected reads in a row in a topology with shards. After 16, a copy takes its file for damaged."""
 
@@ -124,7 +127,7 @@ class Nemesis:
         sim = self._sim
         sim.network.heal()
         for machine in sim.machines.values():
-            machine.failing_syncs = machine.misdirected_reads = 0
+            machine.failing_syncs = machine.misdirected_reads = machine.failing_restores = 0
             machine.slowness = 1
             machine.limit(None)
             machine.end_stall()
@@ -292,6 +295,9 @@ class Nemesis:
                 self._later(fault, machine.limit, None)
             case "fail_sync":
                 machine.failing_syncs += fault.times
+            case "fail_restore":
+                machine.failing_restores += fault.times
+                machine.on_failed_restore = self._plan_restart
             case "misdirect":
                 machine.misdirected_reads += fault.times
                 machine.may_misread = partial(self._budget.may_misread, machine)
@@ -308,6 +314,15 @@ class Nemesis:
             case "drift":
                 clock.drift(self._sim.now_ns, 1000 * fault.ppm)
         return True
+
+    def _plan_restart(self, world: ProcessWorld) -> None:
+        """Let an operator restart a process whose state machine has halted. `heal` does not cancel that."""
+
+        def restart() -> None:
+            if world.up:
+                self._launcher.kill(world, "nemesis: fail_restore", starts_at_once=True)
+
+        self._sim.push(self._sim.now_ns + HALTED_NS, restart)
 
     def _set_back(self, clock: SimClock) -> None:
         clock.offset_ns -= self._wrong_ns.pop(clock, 0)

@@ -289,6 +289,16 @@ class ProcessWorld:
             assert self.missed is not None or not self.is_blocked, "the events of a blocked process wait"
             assert self.paused_ns <= self.sim.now_ns, "a pause has begun in the past"
 
+    def draw_restore_failure(self) -> int | None:
+        """Return after how many parts the restore that begins now fails, or None (`FailingRestores`)."""
+        machine = self.sim.machines[self.process]
+        if not machine.failing_restores:
+            return None
+        machine.failing_restores -= 1
+        self.sim.acted["fail_restore"] += 1
+        machine.on_failed_restore(self)
+        return machine.rng.below(1 << machine.rng.below(8))
+
     def new_disk_queues(self) -> DiskQueues:
         """Return the queues of this incarnation's disk operations."""
         return DiskQueues(self)

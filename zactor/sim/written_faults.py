@@ -8,7 +8,7 @@ from zactor.sim.nemesis import Nemesis
 from zactor.sim.trial_account import SPARED, TOO_LATE
 from zactor.topology.trials import Fault
 
-_AWAITED = {"fail_sync": "sync", "misdirect": "read", "refuse": "such message"}
+_AWAITED = {"fail_sync": "sync", "misdirect": "read", "refuse": "such message", "fail_restore": "snapshot"}
 """The faults that only lie in wait, each with the thing that it waits for."""
 
 

@@ -37,6 +37,7 @@ FAULTS: dict[str, FaultType] = {
     "pause": FaultType("node", ("for",)),
     "busy": FaultType("node", ("for",)),
     "stop": FaultType("node", (), ("for",)),
+    "fail_restore": FaultType("node", (), ("times",)),
     # the network
     "partition": FaultType("between", ("for",), ("one_way",)),
     "refuse": FaultType("between", ("for", "messages"), ("one_way",)),
@@ -64,7 +65,7 @@ messages. `lose`, `double` and `reorder` do to frames what ZeroMQ never does. Wi
 next sync. `blink` is `power` for all at once. `stop` ends a process until a time is over, or until the clients have
 succeeded without it. `far` is a delay that handshakes have, too, and `narrow` a bandwidth that all its paths share."""
 
-ON_REQUEST = frozenset({"busy", "far", "narrow", "stall_disk", "wrong_clock"})
+ON_REQUEST = frozenset({"busy", "fail_restore", "far", "narrow", "stall_disk", "wrong_clock"})
 """Faults that are drawn only where a trial or a test names them, so that the seeds of other trials keep their runs."""
 
 OPERATIONS: dict[str, FaultType] = {

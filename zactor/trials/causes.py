@@ -45,6 +45,7 @@ INPUTS_MAX = 200_000
 
 MAY_GO_UNNOTICED = frozenset(
     {"slow_disk", "full_disk", "fail_sync", "misdirect", "refuse", "slow", "far", "lose", "double", "reorder"}
+    | {"fail_restore"}
 )
 """The faults that do nothing until an operation, a frame or a datagram meets them."""
 

@@ -27,7 +27,8 @@ EVENTS_MAX = 1_000_000
 """A light run of a given plan is given up after so many events."""
 
 FAULT_KINDS = frozenset(
-    {kind for kind, about in FAULTS.items() if about.aim == "node" and kind != "busy"} | {"partition", "cut", "slow"}
+    {kind for kind, about in FAULTS.items() if about.aim == "node" and kind not in ("busy", "fail_restore")}
+    | {"partition", "cut", "slow"}
 )
 """The faults that a light run knows. The others need frames or heartbeats."""
 
