@@ -125,7 +125,7 @@ class MountPoint:
             os.close(descriptors[0])
             self._unmount()
             raise UserError(
-                f"these files are mounted on {twin} already, and `mv` between two mounts would delete a file; to have "
+                f"{twin} has these files already, and `mv` between two mounts would delete a file; to have "
                 f"them in both places, run: sudo mount --bind {twin} {self.folder}"
             )
         return descriptors[0]

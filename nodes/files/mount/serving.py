@@ -11,6 +11,7 @@ from pathlib import Path
 from zactor.errors import UserError
 
 from ..messages import NotUpgraded
+from ..operations import GetStat, Stat
 from .binding import FuseCalls
 from .filesystem import MountedFiles, MountOptions
 from .mount_point import MountPoint
@@ -44,6 +45,7 @@ async def serve(
         raise UserError(str(error)) from None
     if not options.is_read_only:
         await clean_up(remote, folder)
+    await remote.metadata.query(GetStat("/"), Stat)  # the answer tells the origin, which identifies the file system
     files = MountedFiles(remote, folder, point.still_writes, options)
     mounting = partial(point.mount, f"{name}:{remote.metadata.origin or 0:x}", options)
     channel = KernelChannel(await asyncio.to_thread(mounting))

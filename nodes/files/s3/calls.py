@@ -34,12 +34,10 @@ class S3Call(NamedTuple):
         return self.serve.__name__.title().replace("_", "")
 
     async def check_links(self, request: S3Request) -> None:
-        """After `check`: raise `AccessDenied` if a link leads the request's key or prefix out of those rights."""
-        head = request.head
-        if self.right == "list":
-            await request.check_links("list", head.bucket, head.query.get("prefix", "").rpartition("/")[0])
-        elif self.right is not None and self.serve is not deletes.delete_object:  # that call may remove a link itself
-            await request.check_links(self.right, head.bucket, head.key)
+        """After `check`: raise `AccessDenied` if a link leads the request's key out of those rights."""
+        # A listing follows no link, and a delete may remove a link itself.
+        if self.right in ("read", "write") and self.serve is not deletes.delete_object:
+            await request.check_links(self.right, request.head.bucket, request.head.key)
 
     def check(self, access: AccessKey, head: RequestHead) -> None:
         """Raise `AccessDenied` unless the client's access key allows this call on the request's bucket and key."""

@@ -23,7 +23,7 @@ from ..messages import Loop, NotAFolder, NotFound
 from .access import ANYBODY, Right
 from .documents import XML, document, error_document, parsed
 from .errors import S3Error
-from .head import RequestHead, is_header, path_of
+from .head import RequestHead, folder_of, is_header, path_of
 from .payload import Payload
 from .signature import SignatureChain
 
@@ -92,11 +92,12 @@ class S3Request:
         below = self.access.below.strip("/")
         if not below:
             return
+        folder = below.partition("/")[2]
         try:
-            top = await self._side.place(path_of(bucket, below.partition("/")[2]), True)
-            place = await self._side.place(path_of(bucket, key), follow)
+            top = await self._side.place(path_of(bucket, folder) if folder else folder_of(bucket), True)
+            place = await self._side.place(path_of(bucket, key), follow) if key else top
             is_within = f"{place}/".startswith(f"{top.rstrip('/')}/")
-        except (S3Error, NotAFolder):
+        except NotAFolder:
             return  # such a key names no file, and its call says so
         except (NotFound, Loop):
             is_within = False

@@ -566,7 +566,7 @@ wait $mounted
 [ "$(ls a | xargs)$(cat b/exclusive)" = part ]
 
 mkdir second
-fails "mounted on $PWD/b already" zactor fs mount second
+fails "$PWD/b has these files already" zactor fs mount second
 [ -z "$(ls second)" ]
 
 mount_on a

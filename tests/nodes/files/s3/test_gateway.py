@@ -231,7 +231,8 @@ def test_rights_hold_below_their_folder_and_keys_change_without_a_restart(doors:
     bucket, file = at["Bucket"], doors.launched.folder / "keys"
     s3.put_object(**at)
     upload = s3.create_multipart_upload(**at)["UploadId"]
-    file.write_text(f"{KEYS}own: {{secret: {SECRET}, below: {bucket}/a}}\nreader: {{secret: {SECRET}, may: [read]}}\n")
+    keys = {"own": f"below: {bucket}/a", "bucket": f"below: {bucket}", "reader": "may: [read]"}
+    file.write_text(KEYS + "".join(f"{name}: {{secret: {SECRET}, {rights}}}\n" for name, rights in keys.items()))
     own, reader = doors.client(key="own"), doors.client(key="reader")
     eventually(lambda: fetch(reader.generate_presigned_url("get_object", at))[0] == 200)
 
@@ -243,15 +244,19 @@ def test_rights_hold_below_their_folder_and_keys_change_without_a_restart(doors:
     )
     for name, target in (("inside", "x"), ("file", f"../{at['Key']}"), ("folder", ".."), ("nowhere", "../new")):
         doors.files.symlink(f"/{bucket}/a/{name}", target)
+    doors.files.put(b"secret", f"/{bucket}-other")
+    doors.files.symlink(f"/{bucket}/out", f"../{bucket}-other")
     own.get_object(Bucket=bucket, Key="a/inside")
+    doors.client(key="bucket").get_object(Bucket=bucket, Key="a/file")
+    assert own.list_objects_v2(Bucket=bucket, Prefix="a/folder/")["KeyCount"] == 0
     behind = f"a/folder/{at['Key']}"
     assert own.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": behind}]})["Errors"]
     for code, call, given in (
         ("AccessDenied", own.get_object, {"Key": "a/file"}),
+        ("AccessDenied", doors.client(key="bucket").get_object, {"Key": "out"}),
         ("AccessDenied", own.put_object, {"Key": "a/nowhere"}),
         ("AccessDenied", own.delete_object, {"Key": behind}),
         ("AccessDenied", own.create_multipart_upload, {"Key": behind}),
-        ("AccessDenied", own.list_objects_v2, {"Prefix": "a/folder/"}),
         ("AccessDenied", own.copy_object, {"Key": "a/y", "CopySource": f"{bucket}/a/file"}),
         ("AccessDenied", own.get_object, at),
         ("InvalidArgument", own.get_object, {"Key": f"a/../{at['Key']}"}),
