@@ -305,7 +305,7 @@ class LinkedWorkers:
         linked = self.all.get(notice.worker)
         if linked is None or linked.is_down:
             return
-        linked.threads = notice if notice.requests or notice.stuck else None
+        linked.threads = notice if notice.requests or notice.stuck or notice.is_held else None
         self._count_left(linked, notice)
         if notice.stuck and not linked.stuck_epoch:
             self._epochs += 1
@@ -328,7 +328,7 @@ class LinkedWorkers:
         left = [self.routes.get(each.message, self.rest) for each in notice.requests if each.id not in in_flight]
         stuck = [self.routes.get(name, self.rest) for name in notice.stuck]
         for queue in self.queues.values():
-            queue.set_left(notice.worker, left.count(queue), is_stuck=queue in stuck)
+            queue.set_left(notice.worker, left.count(queue), is_stuck=notice.is_held or queue in stuck)
 
     def stuck_too_long(self, timer: StuckTooLong) -> None:
         """Have the process of a worker restarted, if the worker has been stuck since the timer was set."""

@@ -79,8 +79,8 @@ class Handler(msgspec.Struct):
     """Whether the handler is a `@method`, which takes the fields of the message as its arguments."""
     shortcut: tuple[Callable[..., Any], Callable[..., Any]] | None = None
     """For a `@method` that takes all fields by position: the `function` that only passes them on, and the method."""
-    finishes_anyway: bool = False
-    """Whether the handler has `shield=True`, so that no asker can cancel it."""
+    shield: bool | None = None
+    """Whether no asker can cancel the handler. None means that only a handler that holds its actor is safe."""
 
     @property
     def is_pooled(self) -> bool:
@@ -114,7 +114,7 @@ class _HandlerOptions(msgspec.Struct, frozen=True):
     concurrency: Any = None
     batch: Any = None
     wait_s: Any = None
-    shield: Any = False
+    shield: Any = None
 
 
 @overload
@@ -126,7 +126,7 @@ def on(
     concurrency: int | None = None,
     batch: int | None = None,
     wait_s: TimeSpan | None = None,
-    shield: bool = False,
+    shield: bool | None = None,
 ) -> Callable[[F], F]: ...
 @checks_arguments("write @on alone, and name the message in the signature: def show(self, message: Show)")
 def on(
@@ -137,7 +137,7 @@ def on(
     concurrency: int | None = None,
     batch: int | None = None,
     wait_s: TimeSpan | None = None,
-    shield: bool = False,
+    shield: bool | None = None,
 ) -> Any:
     """Mark a method of an actor as a handler. zactor finds the handler by the type of its message.
 
@@ -171,10 +171,10 @@ def on(
             refuse one message, return a `Refused` as its answer. To answer later, write a plain `def` that returns
             nothing and has a second parameter `laters`. That parameter receives one `Later` object for each message.
         wait_s: How long a batch that is not full waits for more messages. By default it does not wait.
-        shield: Once this async handler has begun, it continues even if the caller times out, cancels or goes away. A
-            caller that times out still gets `AskTimeout`. The caller's deadline does not apply to the handler, or to
-            the requests that the handler sends. The handler is still cancelled if the actor stops or restarts. A
-            handler that streams cannot use this option.
+        shield: Whether this async handler, once it has begun, continues if the caller times out, cancels or goes away.
+            By default it does, unless it has `interleave`, `concurrency` or `batch`, or streams. A caller that times
+            out still gets `AskTimeout`. The caller's deadline does not apply to a shielded handler, or to the requests
+            that it sends. The handler still ends if the actor stops or restarts. A stream cannot be shielded.
 
     Raises:
         TypeError: The options conflict with each other, or with the method's signature. This error is raised when the
@@ -242,7 +242,7 @@ def _read_message_method(owner: type, member: MessageMethod) -> Handler:
     _check_form(where, method, kind)
     is_bulk = bool(bulk_fields(kind))
     entry = Handler(member.function, mode, kind, decoder(kind), is_bulk, concurrency=concurrency, takes_fields=True)
-    entry.finishes_anyway = _checked_shield(method, member.shield)
+    entry.shield = _checked_shield(method, member.shield)
     return _calling_with_fields(entry, method)
 
 
@@ -430,7 +430,7 @@ def _read_as(method: ClassMethod, function: Any) -> list[Handler]:
             batch=batch,
             wait_ns=wait_ns,
             takes_laters=takes_laters,
-            finishes_anyway=_checked_shield(method, options.shield),
+            shield=_checked_shield(method, options.shield),
         )
         handlers.append(handler)
     return handlers
@@ -510,8 +510,10 @@ def _mode(where: str, method: ClassMethod, concurrency: int, *, interleave: bool
     return SYNC
 
 
-def _checked_shield(method: ClassMethod, shield: bool) -> bool:
+def _checked_shield(method: ClassMethod, shield: bool | None) -> bool | None:
     """Return a handler's option `shield`. Raises TypeError if the handler cannot have it."""
+    if shield is None:
+        return None
     check_flag(method.owner, f"{method.owner.__name__}.{method.name}", "shield", shield)
     if shield and method.yields:
         raise TypeError(

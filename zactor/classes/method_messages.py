@@ -60,7 +60,13 @@ class MessageMethod(FunctionHolder):
     """
 
     def __init__(
-        self, function: Any, options: MessageOptions, *, interleave: bool, concurrency: int | None, shield: bool = False
+        self,
+        function: Any,
+        options: MessageOptions,
+        *,
+        interleave: bool,
+        concurrency: int | None,
+        shield: bool | None = None,
     ) -> None:
         self.function = function
         self.options = options
@@ -421,7 +427,7 @@ def method(
     idempotent: bool = False,
     repeated: bool = False,
     wire: str | None = None,
-    shield: bool = False,
+    shield: bool | None = None,
 ) -> MethodDecorator: ...
 @checks_arguments(
     "write @method alone, or @method(wire=...) to name its message. To handle an existing Message class, use @on"
@@ -435,7 +441,7 @@ def method(
     idempotent: bool = False,
     repeated: bool = False,
     wire: str | None = None,
-    shield: bool = False,
+    shield: bool | None = None,
 ) -> Any:
     """Turn a method of an actor into a handler. zactor generates the message class from the method's signature.
 
@@ -458,7 +464,7 @@ def method(
         wire: The name that identifies the message when it is sent or stored. The default has the form `Counter.add`. If
             you rename the class or the method, give the old name here, so that older messages are still recognized. Do
             the same if the method replaces a message class that you wrote by hand.
-        shield: The handler is not cancelled when its asker times out, cancels or goes away. See `on`.
+        shield: Whether the handler continues when its asker times out, cancels or goes away. See `on`.
 
     Raises:
         TypeError: No message class can be made from the signature, or the method's name is already in use. This error
@@ -494,7 +500,7 @@ def bind_overrides(kind: type) -> None:
         may_wait = any(map(is_async, layers))
         interleave = overridden.interleave and may_wait
         concurrency = overridden.concurrency if may_wait else None
-        shield = overridden.shield and may_wait
+        shield = overridden.shield if may_wait else None
         bound = MessageMethod(member, MessageOptions(), interleave=interleave, concurrency=concurrency, shield=shield)
         bound.__set_name__(kind, name)  # Python calls this only for the attributes in a class's body
         setattr(kind, name, bound)

@@ -154,6 +154,7 @@ class Wait(msgspec.Struct, eq=False):
     reader: StreamInflow | StreamRelay | None = None  # if the answer is a stream
     routed: object = None  # if this is an attempt of the router: the router's record of the message
     put_off_ns: int = 0  # when the asked actor made a `Later` for this ask
+    thread_calls: deque[int] | None = None  # the tokens of the `in_thread` calls of the handler of this ask
     process: ClassVar[str] = ""  # the asker's process, as in `RemoteAsk`; "" means this process
 
     def __await__(self) -> Generator[Wait, None, Any]:
@@ -206,6 +207,7 @@ class RemoteAsk(msgspec.Struct, eq=False, gc=False):
     message: type[Message[object]] | None = None  # the class, which says how the answer is encoded
     flags: int = 0
     put_off_ns: int = 0  # as in `Wait`
+    thread_calls: deque[int] | None = None  # as in `Wait`
 
     @property
     def depth(self) -> int:

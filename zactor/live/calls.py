@@ -51,6 +51,7 @@ class LibraryCalls:
         self._shared: Executor | None = None
         self._iterations: dict[asyncio.Task[None], LiveIteration] = {}  # the generators that are still open
         self._interrupted: set[int] = set()  # tokens of interrupted calls that still run in a thread
+        self._queued: dict[int, InThread] = {}  # by token; whoever pops a call first runs it, or drops it
         self._running: dict[int, Any] = {}  # the functions that shared threads run now, by token
         self._threads: dict[int, tuple[int, int, Context]] = {}  # id, start and context of each busy thread, by token
         self.on_thread_freed: Callable[[], None] = lambda: None
@@ -71,12 +72,15 @@ class LibraryCalls:
         if isinstance(operation, Call):
             future = self._loop.create_task(_awaited(operation), context=context)
         else:
-            run = partial(self._run_in_thread, token)
-            future = self._loop.run_in_executor(self._pool(operation.threads), context.run, run, operation)
+            self._queued[token] = operation
+            future = self._loop.run_in_executor(self._pool(operation.threads), context.run, self._run_in_thread, token)
         self._futures[token] = future
         future.add_done_callback(partial(self._done, token, context if _shares_loop(operation) else None))
 
-    def _run_in_thread(self, token: int, operation: InThread) -> Outcome:
+    def _run_in_thread(self, token: int) -> Outcome:
+        operation = self._queued.pop(token, None)
+        if operation is None:
+            return None, None  # the call was cancelled, so nobody gets this
         self._threads[token] = threading.get_ident(), time.monotonic_ns(), copy_context()
         if operation.threads is None:
             self._running[token] = operation.function
@@ -98,10 +102,12 @@ class LibraryCalls:
                 calls[token] = RunningCall(calls_of_thread(thread), owner.node, owner.mail.id, age_ns)
         return calls
 
-    def is_queued(self, token: int) -> bool:
-        """Return whether a function still waits for a free thread."""
-        future = self._futures.get(token)
-        return future is not None and not isinstance(future, asyncio.Task) and token not in self._threads
+    def drop_queued(self, token: int) -> bool:
+        """Cancel a function that still waits for a free thread. Return whether it did, and so will never run."""
+        if self._queued.pop(token, None) is None:
+            return False
+        self.cancel(token)
+        return True
 
     def abandoned(self) -> list[Any]:
         """Return the functions that still occupy shared threads although their calls were cancelled."""
@@ -124,6 +130,7 @@ class LibraryCalls:
     def cancel(self, token: int) -> None:
         """Cancel a call, which then never completes. A function that has begun in a thread runs to its end."""
         self._interrupted.discard(token)
+        self._queued.pop(token, None)
         future = self._futures.pop(token, None)
         if future is not None:
             future.cancel()

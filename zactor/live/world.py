@@ -121,7 +121,7 @@ class LiveWorld:
         self.ahead_ns = 0  # the error of this machine's wall clock, by a fault
         self.hooks = OwnerHooks(shared_threads=SHARED_THREADS, abandoned=self._calls.abandoned)
         self.hooks.running_calls = self._calls.running
-        self.hooks.is_queued = self._calls.is_queued
+        self.hooks.drop_queued = self._calls.drop_queued
         self.kernel: Kernel = Kernel(
             self,
             process=process,

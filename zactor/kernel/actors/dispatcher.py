@@ -304,7 +304,7 @@ class Dispatcher:
             kernel._last = self._call_with_laters(handler, mails, messages)
         else:
             whole = _as_one(mails)
-            if handler.finishes_anyway:
+            if handler.shield:
                 assert whole.ask is not None, "a batch always has a `BatchAsk`"
                 whole.ask.flags |= FINISHING
             kernel._last = whole
@@ -316,7 +316,7 @@ class Dispatcher:
                 if handler.mode != SYNC:
                     begin(kernel, cell, result, whole, handler.mode == ASYNC, variables)
                 elif result.__class__ in UNRUN:
-                    no_answer(kernel, cell, whole, result, variables)
+                    no_answer(kernel, cell, handler, whole, result, variables)
                 else:
                     kernel.answer(cell, whole.ask, result, None)
             except FAILURES as error:

@@ -2,15 +2,19 @@
 
 If cancellation freed the handler's place, a call that hangs would gather ever more threads. So a *left thread* keeps
 the place until the function returns. An actor is *stuck* when left threads hold all places of a handler, or all threads
-that the actor can use. A call that still waits for a free thread will run, so it keeps its place, too.
+that the actor can use.
 
 A stuck worker looks alive, since the kernel still sends heartbeats. So the kernel tells the worker's balancers, which
 may have the process restarted. None of this is an input or an output of the worker.
+
+A shielded handler outlives its request, too. If it holds its actor for long after that, it is reported, and the
+balancers send the actor nothing more. But no process is restarted for it, since it must not end halfway.
 """
 
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -20,6 +24,7 @@ from zactor.kernel.cell import Cell, Mail, Task, Wait, mails_of
 from zactor.kernel.formats.work import THREADS_LEFT
 from zactor.kernel.hooks import report_raised
 from zactor.message import BUILT_IN, Message, decoder, format_id
+from zactor.system.stacks import suspended_calls
 from zactor.values.phrases import counted
 from zactor.world import InThread, Iterate
 
@@ -30,6 +35,12 @@ if TYPE_CHECKING:
 
 LEFT_THREADS = "$left_threads"
 
+OUTLIVING_NS = 5_000_000_000
+"""A handler that still holds its actor this long after the end of its request is reported."""
+
+OUTLIVES_REQUEST = "handler_outlives_request"
+"""The name of the log event and of the warning about such a handler."""
+
 
 class LeftRequest(msgspec.Struct, frozen=True):
     """A request that has ended while a thread goes on. `message` is the wire name."""
@@ -39,11 +50,15 @@ class LeftRequest(msgspec.Struct, frozen=True):
 
 
 class ThreadsLeft(Message[None], wire=f"{BUILT_IN}ThreadsLeft"):
-    """Tells a balancer of all left threads of a worker. `stuck` has the messages for which no place is left."""
+    """Tells a balancer of all left threads of a worker. `stuck` has the messages for which no place is left.
+
+    `is_held` says that a handler has long outlived its request, and keeps the worker from all messages.
+    """
 
     worker: str
     requests: tuple[LeftRequest, ...]
     stuck: tuple[str, ...]
+    is_held: bool = False
 
 
 class _LeftThread(NamedTuple):
@@ -53,7 +68,6 @@ class _LeftThread(NamedTuple):
     function: str
     is_generator: bool
     is_pooled: bool  # whether the thread belongs to a pool: a generator may have one of its own
-    since_ns: int  # the start of the handler's wait
 
 
 _notice = decoder(ThreadsLeft)
@@ -68,6 +82,25 @@ class LeftThreads:
         self._left_earlier: dict[str, set[str]] = {}  # by actor: the messages that left threads before its restart
         self.threads: dict[int, _LeftThread] = {}  # by the token of their operations
         self._balancers: dict[str, dict[str, None]] = {}  # by worker
+        self._holders: dict[Cell, Task] = {}  # the handlers that were reported for outliving their requests
+
+    def watch_holder(self, task: Task) -> None:
+        """Report a busy handler whose request has ended now, unless the handler ends soon."""
+        self._kernel.waits.at(self._kernel.now_ns + OUTLIVING_NS, partial(self._report_holder, task))
+
+    def _report_holder(self, task: Task) -> None:
+        cell = task.cell
+        if task not in (cell.tasks or ()):
+            return
+        self._holders[cell] = task
+        task.on_end = partial(self._forget_holder, cell)  # a busy handler holds no place, so it has no other `on_end`
+        fields = {"because": _holding_text(task), "message_id": format_id(task.mail.id)}
+        self._kernel.world.log("warning", cell.name, OUTLIVES_REQUEST, fields)
+        self._tell_all(cell)
+
+    def _forget_holder(self, cell: Cell) -> None:
+        if self._holders.pop(cell, None) is not None:
+            self._tell_all(cell)
 
     def add(self, task: Task, wait: Wait) -> None:
         """Note a left thread, if a cancelled handler was waiting for a thread."""
@@ -79,8 +112,7 @@ class LeftThreads:
         is_generator = isinstance(operation, Iterate)
         is_pooled = not is_generator or task.cell in self._kernel.waits.threads
         function = name_of(operation.function)
-        since_ns = task.waits_since_ns
-        self.threads[wait.id] = _LeftThread(task.cell, handler, requests, function, is_generator, is_pooled, since_ns)
+        self.threads[wait.id] = _LeftThread(task.cell, handler, requests, function, is_generator, is_pooled)
         self._tell_all()
 
     def ended(self, token: int, error: BaseException | None = None) -> None:
@@ -97,6 +129,7 @@ class LeftThreads:
 
     def forget(self, cell: Cell) -> None:
         """Forget the threads of an actor that restarts or stops: their ends will not be reported."""
+        self._forget_holder(cell)
         for token in [token for token, thread in self.threads.items() if thread.cell is cell]:
             thread = self.threads[token]
             if thread.is_pooled and self._hooks.abandoned():
@@ -133,20 +166,18 @@ class LeftThreads:
         return 0 < self._hooks.shared_threads <= len(in_shared_pool) + len(self._hooks.abandoned())
 
     def warnings(self, cell: Cell) -> dict[str, str]:
-        """Return the early warning about the left threads of an actor, if any."""
-        own = {token: thread.function for token, thread in self.threads.items() if thread.cell is cell}
-        running = [function for token, function in own.items() if not self._hooks.is_queued(token)]
-        if cell not in self._kernel.waits.threads and (own or cell.name in self._left_earlier):
+        """Return the early warnings about the work of an actor that outlives its requests."""
+        holder = self._holders.get(cell)
+        held = {} if holder is None else {OUTLIVES_REQUEST: _holding_text(holder)}
+        running = [thread.function for thread in self.threads.values() if thread.cell is cell]
+        if cell not in self._kernel.waits.threads and (running or cell.name in self._left_earlier):
             running += map(name_of, self._hooks.abandoned())
-        if not (own or running):
-            return {}
-        functions = ", ".join(sorted(set(running or own.values())))
         if not running:
-            what = counted(len(own), "call of an ended request waits", "calls of ended requests wait")
-            return {THREADS_LEFT: f"{what} for a free thread, to run {functions}; other calls hold all threads"}
+            return held
+        functions = ", ".join(sorted(set(running)))
         what = counted(len(running), "thread outlives its request", "threads outlive their requests")
         places = "no further request can begin" if self.stuck(cell) else "fewer requests can run at once"
-        return {THREADS_LEFT: f"{what} in {functions}, and {places}; give that call a timeout of its own"}
+        return held | {THREADS_LEFT: f"{what} in {functions}, and {places}; give that call a timeout of its own"}
 
     def end_if_stuck(self, name: str) -> None:
         """End this process if a worker is still stuck. Nothing else ends a thread."""
@@ -158,7 +189,7 @@ class LeftThreads:
     def add_balancer(self, worker: Cell, balancer: str) -> None:
         """Tell a balancer of the left threads of a worker from now on."""
         self._balancers.setdefault(worker.name, {})[balancer] = None
-        if self.stuck(worker) or any(thread.cell is worker for thread in self.threads.values()):
+        if self.warnings(worker):
             self._tell(worker, balancer)
 
     def _tell_all(self, *also: Cell) -> None:
@@ -169,7 +200,8 @@ class LeftThreads:
 
     def _tell(self, worker: Cell, balancer: str) -> None:
         requests = [request for thread in self.threads.values() if thread.cell is worker for request in thread.requests]
-        notice = ThreadsLeft(worker=worker.name, requests=tuple(requests), stuck=self.stuck(worker))
+        is_held = worker in self._holders
+        notice = ThreadsLeft(worker=worker.name, requests=tuple(requests), stuck=self.stuck(worker), is_held=is_held)
         if balancer in self._kernel.cells:
             self._deliver(balancer, notice)
         else:
@@ -183,6 +215,14 @@ class LeftThreads:
         cell = self._kernel.cells.get(balancer)
         if cell is not None and cell.actor is not None and ThreadsLeft in cell.handlers:
             self._kernel.push_due(cell, Mail(notice, 0, 0, 0, 0, notice.worker))
+
+
+def _holding_text(task: Task) -> str:
+    place = "".join(f" at {call}" for call in suspended_calls(task.coroutine)[:1])
+    return (
+        f"the handler of {type(task.mail.message).__name__} still waits{place} after its request has ended, and holds "
+        "up all other messages; give that call a timeout, or let callers cancel the handler with shield=False"
+    )
 
 
 def name_of(function: object) -> str:

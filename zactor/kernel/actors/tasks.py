@@ -5,7 +5,8 @@ and no seed decides. So a handler may await only a `Wait` of its own actor. The 
 or `go_on`, and is kept as a `Task`. When the result has come, the actor's next turn calls `go_on` again.
 
 While a handler waits, another handler could change the actor's state. So by default a task is *busy*: `Cell.held` is
-set, and the actor takes no other message. A handler with `interleave=True` gives up that protection.
+set, and the actor takes no other message. A handler with `interleave=True` gives up that protection. A busy
+handler relies on it to change the state in several steps, so by default no asker can end it halfway (`FINISHING`).
 
 Each call of a handler runs in a copy of `Cell.variables`, as each task of asyncio has a `Context` of its own. Otherwise
 a request would see the context variables that another request has set.
@@ -21,9 +22,9 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import ASYNC, SYNC, WITH_ENVELOPE, Handler
 from zactor.classes.callables import RETURNED, UNRUN, unrun_error
 from zactor.context import Later
-from zactor.errors import Cancelled, Refused
+from zactor.errors import Cancelled, NotBegun, Refused
 from zactor.kernel.actors.awaiting import wrong_await
-from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, ON_STOP, Cell, Mail, Task, Wait, without_ask
+from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, ON_STOP, WITHDRAWN, Cell, Mail, Task, Wait, without_ask
 from zactor.kernel.formats.timeline import AWAITING, FINISHED, HANDLER, HOLDING, SUSPENDED
 from zactor.kernel.tracing import enter
 from zactor.message import Envelope, Ref, format_id
@@ -63,18 +64,20 @@ def call(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail) -> None:
     else:
         result = variables.run(function, cell.actor, mail.message)
     if mode != SYNC:
-        if handler.finishes_anyway and mail.ask is not None:
+        if mail.ask is not None and (mode == ASYNC if handler.shield is None else handler.shield):
             mail.ask.flags |= FINISHING
         begin(kernel, cell, result, mail, mode == ASYNC, variables)
     elif result.__class__ in NO_ANSWERS:
-        no_answer(kernel, cell, mail, result, variables)
+        no_answer(kernel, cell, handler, mail, result, variables)
     else:
         kernel.answer(cell, mail.ask, result, None)
 
 
-def no_answer(kernel: Kernel, cell: Cell, mail: Mail, result: Any, variables: Context) -> None:
+def no_answer(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail, result: Any, variables: Context) -> None:
     """Go on after a plain `def` has returned one of `NO_ANSWERS`. A coroutine is the rest of the handler."""
     if result.__class__ is CoroutineType:
+        if mail.ask is not None and handler.shield is None and not (handler.batch or handler.message._is_stream):
+            mail.ask.flags |= FINISHING
         begin(kernel, cell, result, mail, True, variables)
     elif result.__class__ is not Later:
         raise unrun_error(result, RETURNED)
@@ -100,6 +103,8 @@ def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
             go_on(kernel, cell, task)
     elif wait.notify is not None:
         _notify(kernel, cell, wait, wait.notify)
+    elif wait.flags & WITHDRAWN and isinstance(wait.error, NotBegun):
+        return  # a call that was dropped with its handler
     elif wait.operation is not None and not wait.awaited and isinstance(wait.error, FAILURES):
         _disk_failed(kernel, cell, wait.error, _CALLS.get(type(wait.operation), "on_disk_failed"))
     elif wait.target is not None and not wait.awaited and isinstance(wait.error, Refused):

@@ -27,7 +27,7 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import AskTimeout, DiskFailed, is_own_module
 from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.actors.tasks import resume
-from zactor.kernel.cell import NOTHING, Cell, DiskState, Firings, Mail, Wait
+from zactor.kernel.cell import FINISHING, NOTHING, Cell, DiskState, Firings, Mail, Wait
 from zactor.kernel.formats.timeline import SLEEP, STALL_NS, SYNC
 from zactor.kernel.formats.wire import ENDLESS_NS
 from zactor.message import BUILT_IN, Message, Opaque, Ref, detached, format_id, no_handler
@@ -438,7 +438,15 @@ class Waits:
     def in_thread(self, cell: Cell, function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Wait:
         """Have the world run a function in a thread."""
         function = _callable("in_thread", function, values, named)
-        return self.operate(cell, InThread(function, values, named, self.threads_of(cell)), None)
+        wait = self.operate(cell, InThread(function, values, named, self.threads_of(cell)), None)
+        ask = self._kernel.current.ask
+        if ask is not None and not ask.flags & FINISHING:
+            calls = ask.thread_calls or deque()
+            while calls and calls[0] not in self._kernel.pending:
+                calls.popleft()
+            calls.append(wait.id)
+            ask.thread_calls = calls
+        return wait
 
     def threads_of(self, cell: Cell) -> Threads | None:
         """Return the threads of an actor with the setting `thread_pool_size`. They outlive its restarts."""

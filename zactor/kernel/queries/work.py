@@ -58,12 +58,7 @@ def work_of(kernel: Kernel, *, has_activity: bool = False) -> dict[str, ActorWor
     for token, call in calls.items():
         wait = kernel.pending.get(token)
         if call.actor and (wait is None or not wait.is_awaited):
-            _add_thread(found[call.actor].handlers, call, A_THREAD, is_left=wait is None or wait.awaited)
-    for token, left in kernel.left_threads.threads.items():
-        wait = kernel.pending.get(token)
-        if wait is not None and not wait.is_awaited and kernel.hooks.is_queued(token):
-            call = RunningCall([], message_id=left.requests[0].id, age_ns=now_ns - left.since_ns)
-            _add_thread(found[left.cell.name].handlers, call, A_FREE_THREAD, is_left=True)
+            _add_thread(found[call.actor].handlers, call, is_left=wait is None or wait.awaited)
     for cell in kernel.waits.threads:
         if cell.name in found:
             found[cell.name].has_own_threads = True
@@ -160,15 +155,15 @@ def open_laters(cell: Cell, now_ns: int) -> list[OpenLaters]:
     return list(groups.values())[:ROWS_MAX]
 
 
-def _add_thread(handlers: list[OpenHandlers], call: RunningCall, awaits: str, *, is_left: bool) -> None:
+def _add_thread(handlers: list[OpenHandlers], call: RunningCall, *, is_left: bool) -> None:
     what = "a handler that has ended" if is_left else "background work"
-    key = what, awaits, call.stack
+    key = what, A_THREAD, call.stack
     alike = next((each for each in handlers if (each.message, each.awaits, each.stack) == key), None)
     if alike is not None:
         alike.count += 1
     else:
         number = format_id(call.message_id) if call.message_id else ""
-        handlers.append(OpenHandlers(what, number, call.age_ns, awaits, stack=call.stack, is_left=is_left))
+        handlers.append(OpenHandlers(what, number, call.age_ns, A_THREAD, stack=call.stack, is_left=is_left))
 
 
 def _awaits(wait: Wait, *, has_begun: bool) -> tuple[str, str]:
