@@ -208,14 +208,15 @@ async def _announce_ready(topology: Topology, run: Run, started_s: float) -> Non
         announce(f"{topology.name} is held; see the work that waits: {command_name()} hold list")
 
 
-def _signals(asked: asyncio.Event, kill: Callable[[], None]) -> list[int]:
-    """Make the first signal set `asked`, and each further one call `kill`. Return a list that collects the signals."""
+def _signals(asked: asyncio.Event, hurry: Callable[[], None], kill: Callable[[], None]) -> list[int]:
+    """Make a signal set `asked` and call `hurry`, and each further one `kill`. Return a list of the signals."""
     caught: list[int] = []
 
     def on_signal(number: int) -> None:
         caught.append(number)
-        if asked.is_set():
+        if len(caught) > 1:
             kill()
+        hurry()
         asked.set()
 
     catch_signals(on_signal)
@@ -272,9 +273,9 @@ async def _serve(
         gc.freeze()
         if apart is not None:
             go_on_at_breakpoints(["-r", str(home.run_folder(run).absolute())])
-        caught = _signals(asked, lambda: os._exit(INTERRUPTED))  # inline nodes have no process to kill but this one
+        caught = _signals(asked, launcher.run.hurry, lambda: os._exit(INTERRUPTED))  # they have no other process
     else:
-        caught = _signals(asked, launcher.run.kill)
+        caught = _signals(asked, launcher.run.hurry, launcher.run.kill)
     code = OK
     overdue = None
     try:
@@ -315,7 +316,7 @@ async def _serve(
         if apart is not None:
             home.release()  # another launcher may start while this one waits for a host that is away
             await launcher.owe()
-    if launcher.run.killed and code == OK:
+    if launcher.run.has_lost_work and code == OK:
         code = FAILED
     return INTERRUPTED if caught[:1] == [signal.SIGINT] else code
 

@@ -88,8 +88,8 @@ class Handle(Protocol):
     def resume(self) -> None:
         """Resume a paused process."""
 
-    def stop(self, because: str) -> None:
-        """Tell the process to stop its nodes in order."""
+    def stop(self, because: str, *, is_patient: bool = False) -> None:
+        """Tell the process to stop its nodes in order. A patient stop goes on while it makes progress."""
 
     def kill(self) -> None:
         """End the process at once."""
@@ -128,8 +128,8 @@ class SignalledProcess(Handle, Protocol):
     def resume(self) -> None:
         self.signal(signal.SIGCONT)
 
-    def stop(self, because: str) -> None:
-        self.tell(Command(stop=because))
+    def stop(self, because: str, *, is_patient: bool = False) -> None:
+        self.tell(Command(stop=because, is_patient=is_patient))
 
     def kill(self) -> None:
         self.signal(signal.SIGKILL)
@@ -414,9 +414,9 @@ class Child(SignalledProcess):
         if not self._commands.is_closing():
             self._commands.write(encode_line(command))
 
-    def stop(self, because: str) -> None:
+    def stop(self, because: str, *, is_patient: bool = False) -> None:
         """Tell the process to stop, and resume it in case a signal has paused it."""
-        super().stop(because)
+        super().stop(because, is_patient=is_patient)
         self.resume()
 
     def signal(self, number: int) -> None:

@@ -34,7 +34,14 @@ from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.faults import RunFaults
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.launchers.local import HOST_LOST, Engine
-from zactor.launchers.process_state import ABANDONED_FILE, STOPPED_FILE, LaunchedProcess, NodeState, RequestOutcome
+from zactor.launchers.process_state import (
+    ABANDONED_FILE,
+    DRAINING_FILE,
+    STOPPED_FILE,
+    LaunchedProcess,
+    NodeState,
+    RequestOutcome,
+)
 from zactor.launchers.releases.running import RunningCode
 from zactor.launchers.run_log import LAUNCHER as LAUNCHER
 from zactor.launchers.run_log import LOG as LOG
@@ -108,8 +115,10 @@ class Processes:
         """The secret key of the topology, if it has hosts."""
         self.programs: Programs = {}
         """The clients that have their own keys or tokens."""
-        self.killed: dict[str, str] = {}
-        """The nodes that had to be killed when the topology went down, and why."""
+        self.has_lost_work = False
+        """Whether a node gave up work when the topology went down."""
+        self._draining: dict[str, int] = {}  # the messages that are left, by stopping node
+        self._drained_s = 0.0  # when a stopping node last got more time
         self._away: dict[str, str] = {}
         self._unreached: tuple[str, ...] = ()
         self._dead_letters: Counter[str] = Counter()  # of incarnations that have ended
@@ -134,7 +143,7 @@ class Processes:
         ready = [name for member in reached for name, node in member.nodes.items() if node.state == "ready"]
         assert len(ready) == len(set(ready)), "no node is ready in two processes"
         assert self._version or not self._changes_count, "the first change of a pass is published at once"
-        assert self._stopping or not self.killed, "only the stop of the run lists killed nodes"
+        assert self._stopping or not self.has_lost_work, "only the stop of the run notes lost work"
 
     @property
     def topology(self) -> Topology:
@@ -292,7 +301,7 @@ class Processes:
         await self._gone()
         await self._stops.close()
         outcome = RequestOutcome(cut_short=self._cut_short(running))
-        self.killed = outcome.killed()
+        self.has_lost_work = bool(outcome.given_up())
         for name, because in outcome.cut_short.items():
             self._log.tell("node", name, "stopped", because)
         if outcome.cut_short:
@@ -359,6 +368,10 @@ class Processes:
 
     async def _gone(self) -> None:
         await self._until(lambda: all(each.handle is None or self._is_away(each) for each in self._members.values()))
+
+    def hurry(self) -> None:
+        """Keep each stop within its `stop_timeout` from now on, as a signal asks."""
+        self._stops.hurry("the topology goes down")
 
     def kill(self) -> None:
         """Kill all processes at once, as a second Ctrl-C asks."""
@@ -530,9 +543,18 @@ class Processes:
             member.losses = report
         elif report.event == "image":
             self.images.hear(member, report)
+        elif report.event == "draining":
+            self._on_draining(member, report.node, report.number)
         elif report.node in member.nodes:
             self._on_life(member, report)
         self._changed.set()
+
+    def _on_draining(self, member: LaunchedProcess, node: str, left: int) -> None:
+        """Give a stop more time, and note its progress for the command that waits."""
+        self._drained_s = asyncio.get_running_loop().time()
+        member.progress_s = self._drained_s
+        self._draining[node] = left
+        self._files.write(DRAINING_FILE, self._draining)
 
     def _on_life(self, member: LaunchedProcess, report: ProcessReport) -> None:
         node = member.nodes[report.node]

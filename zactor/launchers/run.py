@@ -123,7 +123,7 @@ class Run(Processes):
     async def stop_nodes(self, names: Collection[str], because: str, timeout_s: float) -> RequestOutcome:
         """Stop nodes in order. The nodes stay stopped until a command starts them."""
         async with self._one_at_a_time(timeout_s) as deadline_s:
-            stopped = await self._stop(dict.fromkeys(names, because), (), deadline_s)
+            stopped, _ = await self._stop(dict.fromkeys(names, because), (), deadline_s)
             later = "stops when its host answers again"
             homes = self._homes(names)
             return stopped.with_words({name: later if self._is_away(homes[name]) else "stopped" for name in names})
@@ -191,7 +191,7 @@ class Run(Processes):
     async def _restart(
         self, names: Collection[str], because: str, deadline_s: float, code: str | None
     ) -> RequestOutcome:
-        stopped = await self._stop(dict.fromkeys(names, because), names, deadline_s)
+        stopped, deadline_s = await self._stop(dict.fromkeys(names, because), names, deadline_s)
         coming = [name for name in names if name not in stopped.failed]
         return stopped.and_then(await self._start(coming, deadline_s, code))
 
@@ -390,7 +390,7 @@ class Run(Processes):
         ran = [name for name, node in self.nodes.items() if name in reasons and node.runs]
         self.is_moving_state = bool(step.stops)
         try:
-            stopped = await self._stop(reasons, returning, deadline_s)
+            stopped, deadline_s = await self._stop(reasons, returning, deadline_s)
             began_s = loop.time()
             await self._move_state(step, stopped, ran, timeout_s)
             deadline_s += loop.time() - began_s  # the time for moving states is not taken from the start of the nodes
@@ -538,8 +538,23 @@ class Run(Processes):
             instance = member.nodes[name].instance
             member.handle.start_node(instance, self._expected(member, [instance]))
 
-    async def _stop(self, reasons: Mapping[str, str], returning: Collection[str], deadline_s: float) -> RequestOutcome:
-        """Stop nodes, each for its reason. To other nodes a `returning` node looks crashed, since it will come back."""
+    async def _stop(
+        self, reasons: Mapping[str, str], returning: Collection[str], deadline_s: float
+    ) -> tuple[RequestOutcome, float]:
+        """Stop nodes, each for its reason. To other nodes a `returning` node looks crashed, since it will come back.
+
+        The time in which nodes work off their mail does not count. So this also returns the later deadline.
+        """
+        began_s = asyncio.get_running_loop().time()
+
+        def present_deadline_s() -> float:
+            return deadline_s + max(self._drained_s - began_s, 0.0)
+
+        def have_stopped() -> bool:
+            if not limit.expired():
+                limit.reschedule(present_deadline_s())
+            return all(member.has_stopped(name) or self._is_away(member) for name, member in homes.items())
+
         homes = self._homes(reasons)
         members = {
             member: {name: reasons[name] for name in member.nodes if name in reasons}
@@ -548,7 +563,7 @@ class Run(Processes):
         running = [name for name, member in homes.items() if member.nodes[name].state != "stopped"]
         outcome = RequestOutcome()
         try:
-            async with asyncio.timeout_at(deadline_s):
+            async with asyncio.timeout_at(deadline_s) as limit:
                 await self._until(lambda: all(each.launching is None or self._is_away(each) for each in members))
                 for member in filter(self._is_away, members):
                     await self._give_up(member)
@@ -557,9 +572,7 @@ class Run(Processes):
                     member.nodes[name].because = reasons[name]
                 for member, own in members.items():
                     self._end(member, own, returning)
-                await self._until(
-                    lambda: all(member.has_stopped(name) or self._is_away(member) for name, member in homes.items())
-                )
+                await self._until(have_stopped)
                 for member, own in members.items():  # a host may have gone just before the command
                     if not all(map(member.has_stopped, own)):
                         await self._give_up(member)
@@ -572,7 +585,7 @@ class Run(Processes):
                 member.returns = False  # no command waits any more to restart the process
         outcome.cut_short = self._cut_short(running)
         self._publish()
-        return outcome
+        return outcome, present_deadline_s()
 
     async def _give_up(self, member: LaunchedProcess) -> None:
         """Give up a process whose host does not answer. The process stops when the host is back."""

@@ -32,6 +32,7 @@ class Stops:
         self._until = until
         self._is_away = is_away
         self._kill = kill
+        self._is_patient = True
         self._added: dict[str, _Stop] = {}
         self._told: set[LaunchedProcess] = set()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -48,6 +49,13 @@ class Stops:
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         self._added[member.process.name] = _Stop(member, member.handle, because)
+
+    def hurry(self, because: str) -> None:
+        """Let no stop go on beyond its `stop_timeout` from now on, since whoever sends a signal may kill by it."""
+        self._is_patient = False
+        for member in self._told:
+            if member.handle is not None and member.overdue is not None:
+                member.handle.stop(member.ending or because)
 
     async def close(self) -> None:
         """Wait until all processes have been told to stop, and cancel the remaining kills: their hosts are away."""
@@ -72,7 +80,7 @@ class Stops:
         return all(each.handle is not handle or each.are_stopped() or self._is_away(each) for each, handle, _ in stops)
 
     def _tell(self, member: LaunchedProcess, handle: Handle, because: str) -> None:
-        handle.stop(because)
+        handle.stop(because, is_patient=self._is_patient)
         if member.is_paused:
             handle.resume()
         if member.overdue is None:

@@ -88,6 +88,7 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
     stop: str = ""
     start_node: Instance | None = None
     stop_node: str = ""
+    is_patient: bool = False  # with `stop`: see `zactor.kernel.actors.stopping`; `stop_node` is always patient
     faults: tuple[ProcessFault, ...] = ()
     number: int = 0
     because: str = ""
@@ -102,6 +103,7 @@ class ProcessReport(msgspec.Struct, frozen=True, omit_defaults=True):
     - `bound`: the inbox listens at `endpoint`.
     - `life`: a `node` has a new `state`. `keeps`: the node has a state folder. `degraded`: why the running node lacks
       its state. If either field changes, a ready node reports `ready` again.
+    - `draining`: a stopping `node` has worked off some mail, so its time begins anew. `number` messages are left.
     - `failed`: the process ends, `because` of an error.
     - `faults`: the faults of command `number` are in effect.
     - `image`: the `state` of snapshot `number` is `held`, `taken`, `ended` or `lost`.

@@ -101,6 +101,7 @@ class Pipes:
             return
         if not part:
             asyncio.get_running_loop().remove_reader(self._commands)
+            host.note_stop(host.because, is_patient=False)
             self._stopped.set()
             return
         self._rest += part
@@ -123,7 +124,7 @@ class Pipes:
             if command.image is not None:
                 host.use_image(command.image)
             if command.stop:
-                host.note_stop(command.stop)
+                host.note_stop(command.stop, is_patient=command.is_patient)
                 self._stopped.set()
 
     def _change_code(self, host: NodeProcess, place: CodePlace) -> None:

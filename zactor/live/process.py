@@ -93,6 +93,7 @@ class NodeProcess:
         self._last_report: list[ProcessReport] | None = None  # a list from the start of `stop` on
         self._collector: Collector | None = None
         self._on_progress: Callable[[], None] = lambda: None  # see `stop`
+        self._stop_until_s = 0.0  # when the time of `stop` is over
         self.failure: str | None = None
         self.because = "the topology goes down"  # the reason to give when it is told to stop
         self._instances: dict[str, Instance] = {}  # stopped ones included
@@ -147,6 +148,7 @@ class NodeProcess:
         self._recording.begin()
         self._losses = ProcessReport("losses")
         self.world.kernel.log_debug = os.environ.get(LOG_LEVEL) == "debug"
+        self.world.hooks.on_draining = self._on_draining
         self.world.hooks.on_losses = self._report_losses
         self.world.hooks.on_repeated_task = partial(self._report, ProcessReport("repeat"))
         self.world.hooks.can_be_killed = True
@@ -348,6 +350,7 @@ class NodeProcess:
             self.world.kernel.life.start_node(self.world.kernel.cells[instance.name])
 
     def stop_node(self, name: str, because: str) -> None:
+        self.world.kernel.stopping.is_patient = True
         self.world.kernel.stopping.stop_node(name, because)
 
     def use_faults(self, faults: tuple[ProcessFault, ...], number: int, because: str) -> None:
@@ -398,22 +401,29 @@ class NodeProcess:
         self.failure = self.failure or because
         self._ended.set()
 
-    def note_stop(self, because: str) -> None:
-        """Note the launcher's reason for the coming `stop`."""
+    def note_stop(self, because: str, *, is_patient: bool) -> None:
+        """Note the launcher's reason for the `stop`, and whether that may go on while it makes progress."""
         self.because = because
+        self.world.kernel.stopping.is_patient = is_patient
+
+    def _on_draining(self, node: str, left: int) -> None:
+        self._stop_until_s = self._loop.time() + self.stop_timeout_s
+        self._on_progress()
+        self._report(ProcessReport("draining", node=node, number=left))
 
     async def stop(self, on_progress: Callable[[], None] = lambda: None) -> None:
         """Stop all nodes, say goodbye to the other processes, and free everything.
 
-        `on_progress` is called each time that a node has stopped.
+        `on_progress` is called each time that a node has stopped, or has got more time for its mail.
         """
         self._on_progress = on_progress
         kernel = self.world.kernel
         self._last_report = []
-        until_s = self._loop.time() + self.stop_timeout_s
+        self._stop_until_s = self._loop.time() + self.stop_timeout_s
         if self.failure is None and self._running:
             kernel.stopping.stop_nodes([name for name in self._instances if name in self._running], self.because)
             await self._all_stopped.wait()
+        until_s = self._stop_until_s
         left_s = max(until_s - self._loop.time(), STOP_S) if self.failure is None else 0
         lost = await tells.finish(self.world, left_s, self.because)
         if self.failure is None:

@@ -68,7 +68,7 @@ def add_instance(
         typed_settings(kind, instance.settings),
         {role: names if roles[role].many else names[0] for role, names in instance.links.items() if names},
         None if instance.restart is None else instance.restart.supervision(),
-        stop_timeout_ns=instance.stop_timeout_ns,
+        stop_timeout_ns=instance.stop_within_ns or None,
         mailbox_size=instance.mailbox,
         drops={target: said == "drop" for target, said in instance.overflow.items()},
         sharding=instance.sharding or None,

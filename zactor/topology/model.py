@@ -143,7 +143,8 @@ class NodeSpec(msgspec.Struct, frozen=True):
     keep: dict[str, Keep] = {}
     durable: int | msgspec.UnsetType = msgspec.UNSET
     """The version of the durable class; unset for any other class."""
-    stop_timeout_ns: int = STOP_TIMEOUT_NS
+    stop_within_ns: int | msgspec.UnsetType = msgspec.UNSET
+    """The `stop_timeout`, if it is written."""
     env: Env = Env()
     was: str = ""
     """The former name of the node. The node takes over the state of that name."""
@@ -253,7 +254,7 @@ class Instance(msgspec.Struct, frozen=True):
     durable: int | msgspec.UnsetType = msgspec.UNSET
     """The version of the durable class; unset for any other class."""
     stop_within_ns: int | msgspec.UnsetType = msgspec.UNSET
-    """Unset for the default, as `pubsub` is. Read `stop_timeout_ns`."""
+    """Unset unless it is written, as `pubsub` is. Read `stop_timeout_ns`."""
     follows: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The roles whose links follow the replicas of their targets. Unset without any."""
     sharding: Sharding | msgspec.UnsetType = msgspec.UNSET

@@ -20,7 +20,6 @@ from zactor.topology.model import (
     CLOCK,
     CLOCK_KIND,
     PROCESS_COUNT_MAX,
-    STOP_TIMEOUT_NS,
     Env,
     Instance,
     NodeSpec,
@@ -216,7 +215,6 @@ def _instances(nodes: dict[str, NodeSpec], folder: str) -> Iterator[Instance]:
             overflow = {target: said for target in linked if (said := nodes[node_name(target)].overflow)}
             topics = Topics(wanted[name], subscribers[name], node.keep)
             pubsub = msgspec.UNSET if topics == Topics() else topics  # defaults stay out of the JSON: see `Instance`
-            within_ns = msgspec.UNSET if node.stop_timeout_ns == STOP_TIMEOUT_NS else node.stop_timeout_ns
             yield Instance(
                 name=name,
                 node=node.name,
@@ -230,7 +228,7 @@ def _instances(nodes: dict[str, NodeSpec], folder: str) -> Iterator[Instance]:
                 overflow=overflow,
                 pubsub=pubsub,
                 durable=node.durable,
-                stop_within_ns=within_ns,
+                stop_within_ns=node.stop_within_ns,
                 follows=node.follows or msgspec.UNSET,
                 sharding=node.sharding,
                 keyed=node.keyed,

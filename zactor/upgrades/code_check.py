@@ -29,8 +29,6 @@ class LayoutVerdict(msgspec.Struct):
     """Messages whose fields do not fit between the new code and a process that goes on."""
     in_turns: list[str] = []
     """Messages that old and new code would not understand from each other during a rolling restart."""
-    parking: list[str] = []
-    """Those of the `misfits` that a durable node sends to the other node, and would park."""
     warnings: list[str] = []
     """Other differences, in messages or answers. They may concern no value that is sent, so they refuse nothing."""
 
@@ -173,14 +171,8 @@ async def _compare_layouts(
                         wire, f"{SIDE_BY_SIDE}. The two versions will not understand each other: {because}"
                     )
             elif because := because or misfit(own, other):
-                hint = f"{command_name()} restart {process}"
-                text = (
-                    f"the new code of {node} and the running process {process} will not understand each other: "
-                    f"{because}"
-                )
-                misfits[f"{text}. You can also fix this by restarting that process with `{hint}`"] = None
-                if _is_parked(topology, new, running, process, wire, other):
-                    verdict.parking.append(text)
+                who = f"the new code of {node} and the running process {process}"
+                misfits[f"{who} will not understand each other: {because}"] = None
     verdict.misfits += misfits
     verdict.in_turns += passing.values()
     said = "\n".join((*verdict.misfits, *verdict.in_turns))
@@ -213,26 +205,3 @@ def _possible_misfits(
         if is_sent and any(wire in each.handles for each in receivers):
             found += possible_misfits(sent, expected) if wire == name else possible_misfits(expected, sent)
     return found
-
-
-def _is_parked(
-    topology: Topology, new: NewCode, running: dict[str, KindInterface], process: str, wire: str, other: Layout
-) -> bool:
-    """Return whether a durable node sends a message between the new code and a process, and the reader refuses it."""
-    _, own = new.layouts[wire]
-    there = topology.processes_by_name()[process].instance_names
-    old = {name: interface for name, interface in running.items() if name in there}
-    if misfit(own, other) and _sends_durably(topology, wire, new.interfaces, old):
-        return True
-    return bool(misfit(other, own)) and _sends_durably(topology, wire, old, new.interfaces)
-
-
-def _sends_durably(topology: Topology, wire: str, senders: Interfaces, receivers: Interfaces) -> bool:
-    nodes = set(map(node_name, receivers))
-    for name, interface in senders.items():
-        node = topology.nodes.get(node_name(name))
-        if node is not None and node.has_durable_state:
-            roles = (role for role, wires in interface.sends.items() if wire in wires)
-            if any(node_name(each) in nodes for role in roles for each in node.links.get(role, ())):
-                return True
-    return False

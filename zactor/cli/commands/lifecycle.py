@@ -92,8 +92,8 @@ def restart(
 
     The code is checked first: it must import, and must fit the stored state, the waiting workflow runs, and the
     messages of other nodes. If one node fails a check, no node is restarted. env_file and secrets are read again. If
-    other nodes keep running in the same process, a node restarts inside that process, with the old code and
-    environment.
+    other nodes keep running in the same process, a node restarts inside that process, with the old environment. That is
+    refused if the code of the process has changed.
     """
     if is_changed and nodes:
         raise UserError("give either node names or --changed, but not both")
@@ -211,6 +211,7 @@ def _load_code(
         loading = reloaded_among(wanted.topology, meant, survey)
     else:
         part = START
+        reloaded_among(wanted.topology, survey.stopped.intersection(meant), survey)
         pairs = zip(running.processes, wanted.topology.processes, strict=True)
         anew = (new for old, new in pairs if new.code != old.code and new.name not in codes)
         loading = [name for process in anew for name in process.instance_names if name in meant]
@@ -343,14 +344,24 @@ def warn_of_new_classes(topology: Topology) -> None:
 
 
 def reloaded_among(topology: Topology, names: Collection[str], survey: CodeSurvey) -> list[str]:
-    """Return the instances that get a new process, and so new code. Warn of the instances that keep old code."""
-    if topology.has_pods or is_inline(topology):
+    """Return the instances that get a new process, and so new code.
+
+    Raises `Refused` if another one of the instances would start with outdated code.
+    """
+    if topology.has_pods:
         return []
     reloaded = []
     staying = []
     for process in topology.processes:
         chosen = [name for name in process.instance_names if name in names]
-        if process.name in survey.reports and set(survey.running_in(process, topology)).difference(names):
+        goes_on = is_inline(topology) or set(survey.running_in(process, topology)).difference(names)
+        if chosen and goes_on and survey.unknown.get(process.name) in SILENT:
+            raise Refused(
+                f"nothing was changed: the process {process.name} does not answer, so zactor cannot tell which code "
+                f"it runs. Try again, or restart all its nodes: {command_name()} restart "
+                + " ".join(process.instance_names)
+            )
+        if process.name in survey.reports and goes_on:
             if chosen:
                 staying.append(process)
         else:
@@ -359,9 +370,9 @@ def reloaded_among(topology: Topology, names: Collection[str], survey: CodeSurve
         outdated = list(changed_processes(survey, topology.with_processes(staying)))
     except UserError:  # a file cannot be imported, so it differs from the running code
         outdated = [process.name for process in staying]
-    for name in outdated:
-        say(
-            f"process {name} keeps its old code, since other nodes keep running in it; for new code: "
-            f"{how_to_load(topology)}"
+    if outdated:
+        raise Refused(
+            f"nothing was changed: the code of the process {listing(outdated)} has changed, but the process would go "
+            f"on with its old code; load the new code with {how_to_load(topology)}"
         )
-    return reloaded
+    return [] if is_inline(topology) else reloaded

@@ -354,11 +354,11 @@ def down(
         say(f"{home.name} (pid {lock.pid}) is still running after {patience_s:g} s; to stop it, call: kill {lock.pid}")
         raise typer.Exit(FAILED)
     typer.echo(f"{home.name}: stopped")
-    were_killed = _say_cut_short(home, lock)
+    has_lost_work = _say_cut_short(home, lock)
     if delete_state:
         _delete_state(home)
     _say_away(away)
-    if were_killed:
+    if has_lost_work:
         raise typer.Exit(FAILED)
 
 
@@ -370,7 +370,7 @@ def _patience_s(topology: Topology | None) -> float:
 
 
 def _say_cut_short(home: Home, lock: LockFile) -> bool:
-    """Report the nodes of a run that did not stop in time. Return whether any had to be killed."""
+    """Report the nodes of a run that did not stop in time. Return whether any has given up work."""
     from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
 
     try:
@@ -379,7 +379,7 @@ def _say_cut_short(home: Home, lock: LockFile) -> bool:
         return False
     for node, because in outcome.cut_short.items():
         say(f"{node}: {because}")
-    return bool(outcome.killed())
+    return bool(outcome.given_up())
 
 
 class _BookHosts(msgspec.Struct):
@@ -400,13 +400,13 @@ def _end_on_hosts(topology: Topology, home: Home, lock: LockFile, delete_state: 
     from zactor.launchers.state.memory import forget
 
     away = end_all(topology, home, forget=delete_state)
-    _wait_until_released(home, time.monotonic() + _patience_s(topology))
+    _wait_until_released(home, lock, _patience_s(topology))
     if delete_state:
         forget(home)
     typer.echo(f"{home.name}: stopped{', and its state removed' if delete_state else ''}")
-    were_killed = _say_cut_short(home, lock)
+    has_lost_work = _say_cut_short(home, lock)
     _say_away(away, "; repeat this command when the host is back")
-    if were_killed:
+    if has_lost_work:
         raise typer.Exit(FAILED)
 
 
@@ -425,14 +425,13 @@ def _say_away(away: dict[str, str], hint: str = ": its processes are stopped whe
 
 
 def _stopped(home: Home, lock: LockFile, patience_s: float) -> bool:
-    """Stop a launcher, and wait until it has released its lock and ended. Returns False after `patience_s`.
+    """Stop a launcher, and wait until it has released its lock and ended. Returns False if that is late.
 
     A program that has launched the topology keeps running, so only its lock is awaited.
     """
     with uncollected():
         from zactor.launchers.control import ask_down
 
-    deadline_s = time.monotonic() + patience_s
     launcher = None
     try:
         launcher = ask_down(home)
@@ -442,19 +441,25 @@ def _stopped(home: Home, lock: LockFile, patience_s: float) -> bool:
                 f"{problem}. The topology runs inside the program with pid {lock.pid}: stop that program to end the "
                 "topology"
             ) from None
-    if not _wait_until_released(home, deadline_s):
+    if not _wait_until_released(home, lock, patience_s):
         return False
     if launcher is not None:
         # A launcher with hosts may still wait for a host that is away.
         if not lock.is_program and _with_hosts(home, lock) is None:
-            launcher.wait(deadline_s - time.monotonic())
+            launcher.wait(DOWN_S)
         launcher.close()
     return True
 
 
-def _wait_until_released(home: Home, deadline_s: float) -> bool:
-    """Wait until no launcher holds a topology's lock. Returns False if the deadline comes first."""
+def _wait_until_released(home: Home, lock: LockFile, patience_s: float) -> bool:
+    """Wait until no launcher holds a topology's lock. Returns False after `patience_s` without progress."""
+    from zactor.cli.stop_progress import StopProgress
+
+    progress = StopProgress(home, lock)
+    deadline_s = time.monotonic() + patience_s
     while home.running() is not None:
+        if progress.look():
+            deadline_s = time.monotonic() + patience_s
         if time.monotonic() > deadline_s:
             return False
         time.sleep(0.01)

@@ -79,10 +79,10 @@ def change_running(
             outcome = _carry_out(command, up, consent, code, planned)
             if code is not None:
                 command.store.note_file(wanted.file_checksum)
-    for node, because in (outcome.failed | outcome.unfinished()).items():
+    for node, because in (outcome.cut_short | outcome.failed).items():
         say(f"{node}: {because}")
     if planned or outcome.failed:
-        done = [change for change in planned if change.node not in outcome.failed]
+        done = [change for change in planned if change.node not in outcome.not_done()]
         what = apply.counted(done, apply.DONE_WORDS, f"{len(outcome.failed)} failed" if outcome.failed else "")
         apply.print_line(f"changed: {what} in {time.monotonic() - started_s:.2f} s")
     else:

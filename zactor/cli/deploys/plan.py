@@ -1,16 +1,15 @@
 """The one plan for a change of a running topology: its checks, and the order of its steps.
 
 `up`, `start`, `restart`, `up --code`, `up --back` and `up --watch` differ in which nodes get which code. Each says that
-in a `PlannedChange`, and all checks run for all of them. A `CommandPart` says which findings refuse the command; the
-others are warnings. A command that names nodes refuses less, because people also use it to repair things.
+in a `PlannedChange`, and all checks run for all of them. Each finding refuses each command.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from zactor.cli.apply import print_outcome
 from zactor.cli.common import say
@@ -31,39 +30,30 @@ from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
 from zactor.upgrades.new_code import CodeSurvey, changed_paths, remove_bytecode, syntax_errors
 from zactor.upgrades.state_checks import state_checks
 
-Finding: TypeAlias = Literal["import", "handler", "parking", "removal", "doubt"]
-"""The sorts of what is wrong with code, the gravest first.
-
-The code cannot be imported; a message has no handler for good; a durable node would park messages. A removal has
-taken a module that some function imports, which may never be called. A doubt may do no harm either: a module that a
-handler imports later is broken, fields do not fit, or a handler is missing for a moment.
-"""
-
 
 class CommandPart(NamedTuple):
     """The part of the plan that a command takes.
 
-    `refuses` has the findings that refuse the command, each with a way on or "". `advice` describes a message without a
-    handler. Without `is_ordered`, the change is one step. `is_whole` says that all nodes get the code: each state must
-    then be tried, and a handler goes only when no outbox has its message.
+    `advice` describes a message without a handler, and `way_on` is the command to try if nodes do not fit each other.
+    Without `is_ordered`, the change is one step. `is_whole` says that all nodes get the code: each state must then be
+    tried, and a handler goes only when no outbox has its message.
     """
 
-    refuses: Mapping[Finding, str]
     advice: Callable[[UnknownMessage, Collection[str]], str]
+    way_on: str
     is_ordered: bool = False
     is_whole: bool = False
 
 
 _TOGETHER = "apply the topology and the code together: {zactor} up --code"
-_BY_NAME = "to restart anyway, name the nodes: {zactor} restart NODE..."
+_ALL_AT_ONCE = "give all nodes the new code: {zactor} restart --changed"
+_WITH_A_BREAK = "or let old and new code never meet: {zactor} down, and then {zactor} up"
 
-START = CommandPart({}, code_check.advice_for_restart)
-UP = CommandPart({"handler": _TOGETHER, "parking": _TOGETHER}, code_check.advice_for_up)
-RESTART = CommandPart({"import": "", "handler": ""}, code_check.advice_for_restart, is_ordered=True)
-RESTART_CHANGED = RESTART._replace(refuses={"import": "", "handler": "", "doubt": _BY_NAME}, is_whole=True)
-DEPLOY = RESTART_CHANGED._replace(
-    refuses={"import": "", "handler": "", "removal": "", "doubt": ""}, advice=code_check.advice_for_deploy
-)
+START = CommandPart(code_check.advice_for_restart, _ALL_AT_ONCE)
+UP = CommandPart(code_check.advice_for_up, _TOGETHER)
+RESTART = START._replace(is_ordered=True)
+RESTART_CHANGED = RESTART._replace(way_on=_WITH_A_BREAK, is_whole=True)
+DEPLOY = RESTART_CHANGED._replace(advice=code_check.advice_for_deploy)
 
 
 @dataclass
@@ -91,7 +81,8 @@ class PlannedChange:
     def check(self) -> None:
         """Check the code, its messages and the stored state, and find the steps. Raises `Refused`."""
         self._import_code()
-        self._check_messages(self._removed_modules(), self._broken_modules())
+        _refuse([*self._removed_modules(), *self._broken_modules()])
+        self._check_messages()
         self._check_state()
         if self.part.is_whole:
             self.wanted.check_unchanged()
@@ -125,10 +116,7 @@ class PlannedChange:
             try:
                 self._new.update(code_check.new_code_of(topology, self.loading))
             except UserError as problem:
-                if "import" in self.part.refuses:
-                    raise Refused(f"nothing was changed: {problem}") from None
-                # A host may have what is missing here.
-                say(f"the message classes of the new code were not checked: {problem}")
+                raise Refused(f"nothing was changed: {problem}") from None
 
     def _removed_modules(self) -> list[str]:
         """Return a line for each import of a module that is gone."""
@@ -145,35 +133,19 @@ class PlannedChange:
             lines += syntax_errors(changed_paths(self.survey, topology, self.loading))
         return lines
 
-    def _check_messages(self, removals: list[str], doubts: list[str]) -> None:
-        """Find an order in which each message has its handler, and judge what is left with the other findings."""
+    def _check_messages(self) -> None:
+        """Find an order in which each message has its handler, and refuse messages that would be lost."""
         topology = self.wanted.topology
         self._old = code_check.running_interfaces(self.running, self.survey)
         is_one_step = not self.part.is_ordered or self.consent != NO_CONSENT
         order = steps_of(self.running, topology, self.changes, self._old, self._new.interfaces, is_one_step=is_one_step)
         self._steps = order.steps
         layouts = code_check.compare_layouts(self.command.home, topology, self.loading, self.survey, self._new)
-        passing = map(code_check.advice_for_turns, order.passing)
-        self._judge(
-            {
-                "handler": [self.part.advice(each, self.loading) for each in order.lasting],
-                "parking": layouts.parking if "parking" in self.part.refuses else [],  # else the misfits say it
-                "removal": removals,
-                "doubt": [*doubts, *layouts.misfits, *passing, *layouts.in_turns],
-            }
-        )
+        unhandled = [self.part.advice(each, self.loading) for each in order.lasting]
+        misfits = [*layouts.misfits, *map(code_check.advice_for_turns, order.passing), *layouts.in_turns]
+        way_on = self.part.way_on if misfits or self.part is UP else ""
+        _refuse([*unhandled, *misfits], way_on.format(zactor=command_name()))
         for line in layouts.warnings:
-            say(line)
-
-    def _judge(self, findings: Mapping[Finding, list[str]]) -> None:
-        """Raise `Refused` with the findings that refuse this command, and the way on from the gravest. Or warn."""
-        refusing = [sort for sort, lines in findings.items() if lines and sort in self.part.refuses]
-        if refusing:
-            lines = [line for sort in refusing for line in findings[sort]]
-            if way_on := self.part.refuses[refusing[0]]:
-                lines.append(way_on.format(zactor=command_name()))
-            raise Refused("nothing was changed: " + "\n".join(dict.fromkeys(lines)))
-        for line in dict.fromkeys(line for lines in findings.values() for line in lines):
             say(line)
 
     # --- the state
@@ -224,6 +196,11 @@ class PlannedChange:
             return RequestOutcome()
         waiting = state_checks().undelivered(self.command.home, lost, self.command.timeout_s)
         return RequestOutcome(failed=waiting, late=bool(waiting))
+
+
+def _refuse(findings: list[str], way_on: str = "") -> None:
+    if findings:
+        raise Refused("nothing was changed: " + "\n".join(filter(None, dict.fromkeys([*findings, way_on]))))
 
 
 def with_state(

@@ -2,7 +2,7 @@
 
 Stopping at once would drop the waiting mail. Waiting for an empty mailbox might never end, since timers and other nodes
 keep sending. So a node works off exactly the mail that was waiting when the stop began (`_Backlog`), for at most the
-node's `stop_timeout`.
+node's `stop_timeout`. In a *patient* stop, the default of that time begins anew whenever the backlog has got smaller.
 
 That work may send messages to other nodes. So nodes stop in *waves*, senders before receivers, and each wave has the
 full time. Nothing here is an input of an actor, so a replay needs none of this. Begin with `Stopping.stop_nodes`.
@@ -39,11 +39,17 @@ A stop also waits this long for a node that restarts, and for a handler that beg
 LOOK_NS = 2_000_000
 """The time between two checks of a stopping node. A check in each turn would slow all actors, all the time."""
 
+COUNT_NS = 500_000_000
+"""The time between two counts of a backlog, since a count reads the whole mailbox."""
+
 KILLED = "killed: "
 """Begins the reason of a stop that has cut off running code."""
 
 UNFINISHED = "unfinished: "
 """Begins the reason of a stop that has left work undone."""
+
+POSTPONED = "postponed: "
+"""Begins the reason of a stop that has only cut off durable steps, which the next start makes again."""
 
 OWN_ENDS = (STOPPED_BY_ITSELF, FAILED, KILLED)
 """Begin the reason of a node that nobody told to stop: it has called `stop`, its policy has stopped it after a failure,
@@ -131,10 +137,10 @@ class _Backlog:
         return [task for task in self.cell.tasks or () if id(mails_of(task.mail)[0]) in self._mail]
 
     def left(self) -> int:
-        """Return the number of the messages that are not done."""
+        """Return the number of the messages that are not done, without those that their senders repeat."""
         begun = [mail for task in self.tasks() for mail in mails_of(task.mail)]
         unfinished = [mail for mail in (*self.cell.waiting_mail(), *begun) if id(mail) in self._mail]
-        return len(unfinished) + len(list(self.jobs()))
+        return sum(not mail.message._is_repeated for mail in unfinished) + len(list(self.jobs()))
 
     def goes_on(self, now_ns: int) -> bool:
         """Return whether work is left, and the actor is able to work."""
@@ -165,8 +171,26 @@ class _NodeStop:
         self._generation = [cell]
         self._backlogs = [_Backlog(cell, now_ns)]
         self._given_up: list[_Backlog] = []
+        self._timeout_ns = timeout_ns
+        self._counted_ns = now_ns
+        self.left = self._backlogs[0].left()  # the messages at the last count
+        self.is_closed = False
         self.is_linked = False  # another node of the wave may still need this node
         self.awaits_tells = False  # nodes of this process that have stopped may have told its entities something
+
+    def has_progressed(self, now_ns: int) -> bool:
+        """Count the messages if that is due, and return whether they have got fewer since the last count."""
+        if not self._backlogs or now_ns < min(self._counted_ns + COUNT_NS, self._until_ns):
+            return False
+        before = self.left
+        self.left = sum(each.left() for each in self._backlogs)
+        self._counted_ns = now_ns
+        return self.left < before
+
+    def renew(self, now_ns: int) -> None:
+        """Let the time for the stop begin anew."""
+        self._until_ns = now_ns + self._mail_ns
+        self.end_ns = now_ns + self._timeout_ns
 
     def advance(self, now_ns: int) -> bool:
         """Move the stop on. Return whether mail that waited is still being worked off, or steps still run."""
@@ -191,6 +215,7 @@ class _NodeStop:
                 return True
             self._generation = [child for each in self._generation for child in (each.children or {}).values()]
             self._backlogs = [_Backlog(each, now_ns) for each in self._generation if each.waiting_count() or each.tasks]
+            self.left += sum(each.left() for each in self._backlogs)
         return False
 
     def _close_early(self, backlog: _Backlog) -> None:
@@ -201,6 +226,7 @@ class _NodeStop:
 
     def close(self, now_ns: int) -> None:
         """Close the node's mailbox, and leave its last handlers and commits only a short time."""
+        self.is_closed = True
         self.cell.is_closed = True
         self.cell.held = True
         self._until_ns = min(self._until_ns, now_ns + LEAST_NS)
@@ -218,7 +244,7 @@ class _NodeStop:
         left = sum(each.left() for each in backlogs)
         steps = self.cell.kernel.stopping.steps.get(self.cell)
         if steps is not None and (cut := steps.unfinished()):
-            return f"{UNFINISHED}{_messages(left)} left, and {cut}" if left else UNFINISHED + cut
+            return f"{UNFINISHED}{_messages(left)} left, and {cut}" if left else POSTPONED + cut
         if not left:
             return self.because
         if not self._backlogs:  # no timeout: `goes_on` has given up an actor that could not work
@@ -236,11 +262,12 @@ def _messages(count: int) -> str:
 
 
 class Stopping:
-    """Stops nodes of one kernel in order. `timeouts_ns` has the `stop_timeout` of each node."""
+    """Stops nodes of one kernel in order. `timeouts_ns` has each `stop_timeout` that a user has written."""
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
         self.timeouts_ns: dict[str, int] = {}
+        self.is_patient = False  # the last order to stop came from a command, and not from a signal
         self.stops: dict[Cell, _NodeStop] = {}  # of the nodes that have begun to stop
         self.steps: dict[Cell, StoppingSteps] = {}
         self._waves: deque[tuple[list[str], str]] = deque()
@@ -308,12 +335,20 @@ class Stopping:
                 kernel.slow.watched.add(cell)  # its turns end in time, however slow its handlers are
         self._check([self.stops[cell] for cell in cells], [])
 
+    def _may_renew(self, stop: _NodeStop) -> bool:
+        return self.is_patient and stop.cell.name not in self.timeouts_ns and not stop.is_closed
+
     def _check(self, working: list[_NodeStop], idle: list[_NodeStop]) -> None:
         """Stop the nodes that are done. A node to which others of the wave link serves until all are done."""
         kernel = self._kernel
         now_ns = self._kernel.world.now_ns()
         still_working = []
         for stop in working:
+            if self._may_renew(stop) and stop.has_progressed(now_ns):
+                kernel.hooks.on_draining(stop.cell.name, stop.left)
+                for each in (stop, *idle):  # the others keep the time for their `on_stop`
+                    if self._may_renew(each):
+                        each.renew(now_ns)
             if stop.advance(now_ns):
                 still_working.append(stop)
         done = set(working) - set(still_working)
