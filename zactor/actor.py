@@ -365,8 +365,8 @@ class Actor:
             price = await self.ask(self.stock, Price(item="tea"), timeout_s=0.5)
 
         Args:
-            timeout_s: How long to wait. If this actor is itself handling a request, the wait ends no later than the
-                deadline of that request.
+            timeout_s: How long to wait. In a handler that its caller can cancel (see `shield` of `on`), the wait ends
+                no later than the deadline of the caller's request.
             later: Use this if you need the answer for an earlier request that you deferred with `self.later()`. Pass
                 the `Later` of that request. The earlier request's deadline then limits the wait, instead of the
                 deadline of the current message.

@@ -68,7 +68,7 @@ class Worker(Actor):
             self.running -= 1
         return 100 // message.n
 
-    @on
+    @on(shield=False)
     async def serial(self, message: Serial) -> int:
         await self.nap([message.n], message.seconds)
         return message.n

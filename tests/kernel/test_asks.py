@@ -157,7 +157,7 @@ class Middle(Actor):
         self.heard: list[str] = []
         self.cancelled = 0
 
-    @on
+    @on(shield=False)
     async def forward(self, message: Pass) -> str:
         try:
             return await self.ask(self.server, Slow(seconds=message.seconds), timeout_s=message.timeout_s)
@@ -168,7 +168,7 @@ class Middle(Actor):
             self.cancelled += 1
             raise
 
-    @on
+    @on(shield=False)
     async def left(self, message: Left) -> int | None:
         return await self.ask(self.server, Left(), timeout_s=60.0)
 
@@ -409,7 +409,7 @@ class Stubborn(Actor):
     def on_start(self) -> None:
         self.steps: list[str] = []
 
-    @on
+    @on(shield=False)
     async def slow(self, message: Slow) -> str:
         try:
             await self.sleep(message.seconds)

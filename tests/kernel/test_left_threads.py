@@ -10,7 +10,6 @@ from tests.kernel.pools import Limited, Parse, Peek, Pool, Serial, Worker
 from zactor.actor import Actor, on
 from zactor.kernel.actors.left_threads import ThreadsLeft
 from zactor.kernel.queries.capacity import GetCapacity
-from zactor.kernel.queries.work import work_of
 from zactor.message import Ref
 from zactor.sim import virtual
 
@@ -74,26 +73,6 @@ def test_a_worker_is_free_again_when_its_threads_end_and_their_errors_are_logged
 
     assert (kernel.fatal, kernel.left_threads.warnings(kernel.cells["worker"])) == (None, {})
     assert [each["error"] for each in pool.logged("left_thread_failed")] == ["ZeroDivisionError"]
-
-
-@pytest.mark.parametrize(
-    ("begun", "text"),
-    [(1, "1 thread outlives its request in abs, and"), (0, "3 calls of ended requests wait for a free thread")],
-)
-def test_a_call_that_has_not_begun_is_not_counted_as_a_thread(begun: int, text: str) -> None:
-    pool = Pool(kind=Threaded, given={"thread_pool_size": 1})
-    kernel = pool.kernel("worker")
-    pool.start(*[Serial(n=1)] * 3, timeout_s=0.5)
-    pool.run(0.6)
-    kernel.hooks.is_queued = list(kernel.left_threads.threads)[begun:].__contains__
-
-    (warning,) = kernel.left_threads.warnings(kernel.cells["worker"]).values()
-    work = work_of(kernel)["worker"]
-
-    assert warning.startswith(text)
-    assert ("timeout" in warning) == bool(begun)
-    assert [(each.awaits, each.count) for each in work.handlers] == [("a free thread", 3 - begun)]
-    assert work.has_own_threads
 
 
 class Listener(Actor):

@@ -41,7 +41,7 @@ class Store(Actor):
 class Asker(Actor):
     store: Ref[Get]
 
-    @on
+    @on(shield=False)
     async def go(self, message: Go) -> str:
         try:
             return await self.ask(self.store, Get(what=message.what), 4.0, retry=message.retry)
@@ -65,7 +65,7 @@ def test_it_outlasts_the_process_of_its_target(simulated: Simulated, retry: bool
 
 
 class Careless(Asker):
-    @on
+    @on(shield=False)
     async def go(self, message: Go) -> str:
         answer = self.ask(self.store, Get(what="x" * (MESSAGE_SIZE_MAX + 1)), 20.0, retry=True)
         try:

@@ -1,7 +1,8 @@
-"""Handlers with `shield=True`: no asker cancels them, and a stop still ends them."""
+"""Shielded handlers, as those are by default that hold their actor: no asker cancels them, and a stop still ends them."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -13,7 +14,7 @@ from zactor.testing import Simulated, Stage
 
 
 class Shielded(Worker):
-    @on(shield=True)
+    @on
     async def serial(self, message: Serial) -> int:
         await self.nap([message.n], message.seconds)
         if message.n < 0:
@@ -113,6 +114,38 @@ def test_a_refusal_that_no_asker_gets_is_logged(kind: Any, timeout_s: float, can
     assert len(pool.logged("handler_unfinished")) == warnings
 
 
+class Wrapped(Worker):
+    @on
+    def serial(self, message: Serial) -> int:  # as a decorator makes it that returns the coroutine
+        return Shielded.serial(self, message)
+
+
+def test_a_plain_def_that_returns_a_coroutine_runs_to_its_end() -> None:
+    pool = Pool("far", Wrapped)
+    pool.start(Serial(n=7), timeout_s=0.5)
+
+    pool.run(2.0)
+
+    assert (finished(pool), pool.actor().cancelled) == ([7], [])
+
+
+@pytest.mark.parametrize(("seconds", "reports"), [(3.0, 0), (60.0, 1)])
+def test_a_handler_that_holds_its_actor_long_after_its_request_is_reported_once(seconds: float, reports: int) -> None:
+    pool = Pool("far", Shielded)
+    kernel = pool.kernel("worker")
+    pool.start(Serial(n=7, seconds=seconds), timeout_s=0.5)
+    pool.run(30.0)
+    shown = list(kernel.left_threads.warnings(kernel.cells["worker"]).values())
+
+    pool.run(60.0)
+
+    assert [each["because"] for each in pool.logged("handler_outlives_request")] == shown
+    assert [bool(re.search(r"at pools\.py:\d+ in Worker\.nap .* shield=False", each)) for each in shown] == [
+        True
+    ] * reports
+    assert (finished(pool), kernel.left_threads.warnings(kernel.cells["worker"])) == ([7], {})
+
+
 class Sleeper(Actor):
     @method(idempotent=True)
     async def nap(self, seconds: float) -> float:
@@ -126,7 +159,7 @@ class Clerk(Actor):
     def on_start(self) -> None:
         self.slept: list[float] = []
 
-    @method(shield=True)
+    @method
     async def work(self, retry: bool = False) -> None:
         for _ in range(2):  # the second ask begins after the deadline of the handler's own
             self.slept.append(await self.ask(self.sleeper, Sleeper.nap(seconds=1.0), retry=retry))
@@ -160,6 +193,15 @@ def test_a_stop_ends_a_shielded_handler(simulated: Simulated) -> None:
     with pytest.raises(ActorStopped):
         answer.result()
     assert (actor.begun, actor.batches) == ([1], [])
+
+
+@pytest.mark.parametrize("place", ["near", "far"])
+def test_a_tell_that_meets_a_full_disk_is_a_dead_letter(place: str) -> None:
+    pool = Pool(place, Shielded)
+    pool.caller.say("worker", Serial(n=-1))
+
+    pool.end()
+    assert dict(pool.kernel("worker").dead) == {"failed": 1}
 
 
 def test_a_plain_def_has_no_shield() -> None:

@@ -81,14 +81,14 @@ class Counter(Actor, durable=HAS_PLATFORM):
 
 
 class World:
-    def __init__(self, timeout_s: float = 10, recording: Any = None, **nodes: Any) -> None:
+    def __init__(self, timeout_s: float | None = None, recording: Any = None, **nodes: Any) -> None:
         self.virtual = Virtual()
         self.kernel, self.names = self.virtual.add("p"), list(nodes)
         self.virtual.add("q")
         for name, (kind, *more) in nodes.items():
             given, others = [*more, {}, ()][0] or {}, more[1] if len(more) > 1 else ()
             links = {"others": others} if others else {}
-            self.kernel.life.add(name, kind, given, links, stop_timeout_ns=int(timeout_s * SECOND))
+            self.kernel.life.add(name, kind, given, links, stop_timeout_ns=timeout_s and int(timeout_s * SECOND))
         self.recorder = recording and Recorder(self.kernel, Mapped(recording, 0))
         self.virtual.start()
         self.virtual.run(seconds=0.1)
@@ -132,6 +132,33 @@ def test_on_stop_gets_its_turn_when_the_mail_is_too_much():
 
     assert (len(world.events("done")), world.events("closed")) == (7, ["w"])
     assert world.reasons()["w"] == "unfinished: 93 messages were left after 3s; raise its stop_timeout"
+
+
+@pytest.mark.parametrize("kind", [Closing, Parent])
+@pytest.mark.parametrize(
+    ("timeout_s", "is_patient", "is_whole"), [(None, True, True), (10, True, False), (None, False, False)]
+)
+def test_only_a_patient_stop_without_a_written_timeout_outlasts_it(kind, timeout_s, is_patient, is_whole):
+    world = World(timeout_s, w=(kind,))
+    world.kernel.stopping.is_patient = is_patient
+    world.send("w", 20, takes_s=3)
+
+    assert (world.stop() > 11) == is_whole
+
+    assert (len(world.events("done")) == 20, world.reasons()["w"] == "down") == (is_whole, is_whole)
+    assert "w" in world.events("closed")
+
+
+def test_a_patient_stop_ends_when_the_mail_no_longer_gets_fewer():
+    world = World(w=(Closing, {"takes_s": 2}))
+    world.kernel.stopping.is_patient = True
+    world.send("w", 10, takes_s=2)
+    world.send("w", 2, takes_s=1000)
+
+    assert 27 < world.stop() < 31
+
+    assert (len(world.events("done")), world.events("closed")) == (10, ["w"])
+    assert world.reasons()["w"].startswith("unfinished: 2 messages were left")
 
 
 def test_a_handler_that_hangs_is_cut_off_and_named():

@@ -72,7 +72,7 @@ class Model(Actor):
         errors = {"text": Unprintable(), "long": ValueError("x" * 10**6), "arguments": OSError(threading.Lock())}
         raise errors[message.how]
 
-    @on
+    @on(shield=False)
     async def work(self, message: Work) -> float:
         await self.sleep(message.seconds)
         return message.seconds

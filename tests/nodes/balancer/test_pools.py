@@ -93,7 +93,7 @@ class Staff(Actor):
     async def poll(self, message: Poll) -> str:
         return await self._work(message.seconds)
 
-    @on
+    @on(shield=False)
     async def cook(self, message: Cook) -> str:
         return await self._work(message.seconds)
 

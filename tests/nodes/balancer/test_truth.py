@@ -80,7 +80,7 @@ class Worker(Actor):
     async def threaded(self, message: Threaded) -> None:
         await self.in_thread(call_a_library)
 
-    @on
+    @on(shield=False)
     async def serial_threaded(self, message: SerialThreaded) -> None:
         await self.in_thread(call_a_library)
 

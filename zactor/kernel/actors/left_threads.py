@@ -79,7 +79,7 @@ class LeftThreads:
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
         self._hooks = kernel.hooks
-        self._left_earlier: dict[str, set[str]] = {}  # by actor: the messages that left threads before its restart
+        self._starved: dict[str, set[str]] = {}  # by actor: the messages that abandoned threads may keep from a thread
         self.threads: dict[int, _LeftThread] = {}  # by the token of their operations
         self._balancers: dict[str, dict[str, None]] = {}  # by worker
         self._holders: dict[Cell, Task] = {}  # the handlers that were reported for outliving their requests
@@ -115,6 +115,13 @@ class LeftThreads:
         self.threads[wait.id] = _LeftThread(task.cell, handler, requests, function, is_generator, is_pooled)
         self._tell_all()
 
+    def note_dropped(self, task: Task) -> None:
+        """Note that a cancelled handler's call has found no free thread. Abandoned threads may hold them all."""
+        if self._hooks.abandoned():
+            wires = (mail.message.wire for mail in mails_of(task.mail))
+            self._starved.setdefault(task.cell.name, set()).update(wires)
+            self._tell_all(task.cell)
+
     def ended(self, token: int, error: BaseException | None = None) -> None:
         """Note that an operation has ended. The error of a left thread is logged, since no handler waits."""
         thread = self.threads.pop(token, None)
@@ -133,28 +140,28 @@ class LeftThreads:
         for token in [token for token, thread in self.threads.items() if thread.cell is cell]:
             thread = self.threads[token]
             if thread.is_pooled and self._hooks.abandoned():
-                self._left_earlier.setdefault(cell.name, set()).update(each.message for each in thread.requests)
+                self._starved.setdefault(cell.name, set()).update(each.message for each in thread.requests)
             self.ended(token)
 
     def on_thread_freed(self) -> None:
         """Note that an abandoned thread has returned."""
         cells = self._kernel.cells
-        self._tell_all(*(cells[name] for name in self._left_earlier if name in cells))
+        self._tell_all(*(cells[name] for name in self._starved if name in cells))
         if not self._hooks.abandoned():
-            self._left_earlier.clear()
+            self._starved.clear()
 
     def stuck(self, cell: Cell) -> tuple[str, ...]:
         """Return the wire names of the messages for which left threads hold all places of an actor."""
         own = [thread for thread in self.threads.values() if thread.cell is cell]
         counts = Counter(thread.handler.function for thread in own)
-        earlier = self._left_earlier.get(cell.name, set())
-        has_no_thread = bool(own or earlier) and self._has_no_thread(cell)
+        starved = self._starved.get(cell.name, set())
+        has_no_thread = bool(own or starved) and self._has_no_thread(cell)
         names: set[str] = set()
         for thread in own:
             has_no_place = 0 < thread.handler.concurrency <= counts[thread.handler.function]
             if has_no_place or (has_no_thread and thread.is_pooled):
                 names.update(request.message for request in thread.requests)
-        return tuple(sorted(names | earlier if has_no_thread else names))
+        return tuple(sorted(names | starved if has_no_thread else names))
 
     def _has_no_thread(self, cell: Cell) -> bool:
         """Return whether left threads fill the pool that an actor uses: a private pool, or the shared pool."""
@@ -170,7 +177,7 @@ class LeftThreads:
         holder = self._holders.get(cell)
         held = {} if holder is None else {OUTLIVES_REQUEST: _holding_text(holder)}
         running = [thread.function for thread in self.threads.values() if thread.cell is cell]
-        if cell not in self._kernel.waits.threads and (running or cell.name in self._left_earlier):
+        if cell not in self._kernel.waits.threads and (running or cell.name in self._starved):
             running += map(name_of, self._hooks.abandoned())
         if not running:
             return held

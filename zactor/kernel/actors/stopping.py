@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from zactor.actor import Actor
 from zactor.kernel.cell import Cell, JobAsk, Mail, Task, mails_of
+from zactor.message import is_repeated
 from zactor.supervision import FAILED, STOPPED_BY_ITSELF
 from zactor.units import format_duration
 from zactor.values.phrases import counted
@@ -140,7 +141,7 @@ class _Backlog:
         """Return the number of the messages that are not done, without those that their senders repeat."""
         begun = [mail for task in self.tasks() for mail in mails_of(task.mail)]
         unfinished = [mail for mail in (*self.cell.waiting_mail(), *begun) if id(mail) in self._mail]
-        return sum(not mail.message._is_repeated for mail in unfinished) + len(list(self.jobs()))
+        return sum(not is_repeated(mail.message) for mail in unfinished) + len(list(self.jobs()))
 
     def goes_on(self, now_ns: int) -> bool:
         """Return whether work is left, and the actor is able to work."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.context import Later
-from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Overloaded, Refused, Unhandled
+from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Corrupt, DiskFull, Overloaded, Refused, Unhandled
 from zactor.kernel.cell import Cell, JobAsk, Mail, is_shielded, sender_name, without_ask
 from zactor.kernel.formats.wire import ACCEPTANCE, ENDLESS_NS, JOB, PATIENT, SHIELDED
 from zactor.message import Opaque, format_id
@@ -109,11 +109,12 @@ def _is_stopping(kernel: Kernel, cell: Cell) -> bool:
 def unheard(kernel: Kernel, cell: Cell, mail: Mail, error: BaseException, *, is_job: bool = False) -> None:
     """Report the error of a message whose sender does not wait. A refusal is an answer, and is only logged.
 
-    The report is no output of the actor, and so is not compared in a replay.
+    A refusal of the disk is no answer: the work was not done. The report is no output of the actor, and so is not
+    compared in a replay.
     """
     if not mail.id:  # a `Later` that was made outside of a handler stands for no message
         return
-    if isinstance(error, Refused):
+    if isinstance(error, Refused) and not isinstance(error, DiskFull | Corrupt):
         fields = {"error": str(error), "to": sender_name(mail), "message_id": format_id(mail.id)}
         kernel.world.log("info", cell.name, "refused", fields)
         return
