@@ -1,4 +1,4 @@
-"""Shielded handlers, as those are by default that hold their actor: no asker cancels them, and a stop still ends them."""
+"""No asker cancels a shielded handler, as one is by default that holds its actor. A stop still ends it."""
 
 from __future__ import annotations
 

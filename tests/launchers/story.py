@@ -84,7 +84,7 @@ class Started:
     def resume(self) -> None:
         self.commands.append(("resume", ""))
 
-    def stop(self, because: str) -> None:
+    def stop(self, because: str, *, is_patient: bool = False) -> None:
         self.stopped = True
         if self.stops:
             asyncio.get_running_loop().call_soon(self.on_exit, 0)

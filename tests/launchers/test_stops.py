@@ -64,9 +64,9 @@ def test_down_finds_the_nodes_that_were_killed_and_those_that_left_work(tmp_path
         found = msgspec.json.decode(
             (story.home.run_folder(story.run_id) / STOPPED_FILE).read_bytes(), type=RequestOutcome
         )
-        assert list(found.killed()) == list(story.run.killed) == ["late", "cut"]
-        assert "more than 10ms, raise its stop_timeout" in found.killed()["late"]
-        assert found.unfinished() == {"tired": "unfinished: 4 messages were left"}
+        assert (list(found.given_up()), story.run.has_lost_work) == (["late", "cut", "tired"], True)
+        assert "more than 10ms, raise its stop_timeout" in found.given_up()["late"]
+        assert found.given_up()["tired"] == "unfinished: 4 messages were left"
 
     asyncio.run(main())
 
