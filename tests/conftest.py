@@ -29,7 +29,7 @@ from tests.support.costs import Costs
 from zactor.live.process import COLLECT_AFTER, calm_collector
 from zactor.sim import shared_variables
 from zactor.system.support import IS_LINUX
-from zactor.values import masking
+from zactor.values import error_texts, masking
 
 gc.set_threshold(COLLECT_AFTER, 20, 100)  # already while tests are imported: see `pytest_collection_finish`
 
@@ -244,8 +244,10 @@ def user_modules_of_this_file_only() -> Iterator[None]:
 def secrets_of_this_file_only() -> Iterator[None]:
     """A process masks each secret that it has seen. So a secret of one test file would change the logs of the next."""
     with pytest.MonkeyPatch.context() as patch:
-        for name in ("_of_settings", "_revealed", "_forms"):
-            patch.setattr(masking, name, getattr(masking, name).copy())
+        for name in ("_of_settings", "_revealed", "forms"):
+            patch.setattr(masking.known, name, getattr(masking.known, name).copy())
+        patch.setattr(masking, "_errors", {})
+        patch.setattr(error_texts, "_shown", {})
         yield
 
 

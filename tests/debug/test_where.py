@@ -81,8 +81,8 @@ def test_any_text_is_a_condition_or_refused() -> None:
 
 @pytest.fixture
 def masks(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in (("_of_settings", {}), ("_revealed", {}), ("_forms", masking._forms[:1])):
-        monkeypatch.setattr(masking, name, value)
+    for name, value in (("_of_settings", {}), ("_revealed", {}), ("forms", masking.known.forms[:1])):
+        monkeypatch.setattr(masking.known, name, value)
 
 
 @pytest.mark.usefixtures("masks")

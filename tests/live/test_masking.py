@@ -18,8 +18,8 @@ PASSWORD = "pa/ss \"wo\\rd'ä"
 @pytest.fixture(autouse=True)
 def no_secret_is_known(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process remembers its secrets for ever, so each test gets a memory of its own."""
-    for name, empty in (("_of_settings", {}), ("_revealed", {}), ("_forms", [MARK])):
-        monkeypatch.setattr(masking, name, empty)
+    for name, empty in (("_of_settings", {}), ("_revealed", {}), ("forms", [MARK])):
+        monkeypatch.setattr(masking.known, name, empty)
 
 
 class Token(pydantic.BaseModel):

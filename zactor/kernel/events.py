@@ -21,6 +21,7 @@ from zactor.kernel.tap import digest_of
 from zactor.message import SEQUENCE_BITS, format_id
 from zactor.tracing.current import outgoing
 from zactor.tracing.w3c import log_fields
+from zactor.values.error_texts import shown_error
 from zactor.values.event_names import BY_USER, ERROR_CLASS, OWN_EVENTS, OWN_FIELDS, renamed, with_key
 from zactor.values.event_names import STAMPS as STAMPS
 
@@ -145,6 +146,8 @@ def log(
             fields = {"log_error": str(fields["log_error"]).partition("(")[0]}
     elif not is_own and event == "handler_failed" and outlet is not None and outlet.has_processors:
         fields = outlet.processed_failure(cell.name, fields)
+    elif not is_own and "error" in fields:
+        fields = with_shown_error(fields)
     if raised is not None and kernel.hooks.witness is not None:
         actor = f"{cell.name.partition('/')[0]}:{fields['key']}" if cell.sharding and fields.get("key") else cell.name
         text = fields["error"].partition(f"{type(raised).__name__}: ")[2] if event == "handler_failed" else ""
@@ -159,6 +162,12 @@ def log(
         log_of_kind(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields, cell.kind)
     else:
         kernel.world.log(level, cell.name, event, stamps(kernel.hlc, kernel.current) | fields)
+
+
+def with_shown_error(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of one of zactor's own events, with the text and the traceback of its error redacted."""
+    texts = (name for name in ("error", "traceback") if isinstance(fields.get(name), str))
+    return fields | {name: shown_error(fields[name]) for name in texts}
 
 
 def note_event(cell: Cell, level: str, event: str, _fields: dict[str, Any], _is_own: bool) -> None:

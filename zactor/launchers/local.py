@@ -38,6 +38,8 @@ from zactor.system.held_gil import GilObserver
 from zactor.system.processes import ChildProcess, Pidfd
 from zactor.system.support import CAN_FORK
 from zactor.topology.model import Instance, Topology
+from zactor.values.masking import KnownSecrets
+from zactor.values.secret import content_of
 
 EXIT_UNKNOWN = 255
 """The exit code of a process that other code has reaped: an application may wait for all its children."""
@@ -355,6 +357,7 @@ class Child(SignalledProcess):
         self._has_ended = False
         self.on_crash: Callable[[int, str], None] | None = None
         """Gets the exit code and the last output. None once the end was asked for, or the process has explained it."""
+        output.catch_up = self._receive_all
         os.set_blocking(reports.fileno(), False)
         asyncio.get_running_loop().add_reader(reports, self._receive)
         self._watcher = asyncio.get_running_loop().create_task(self._watch())
@@ -371,8 +374,15 @@ class Child(SignalledProcess):
             report = msgspec.json.decode(line, type=ProcessReport)
             if report.event == "failed":
                 self.on_crash = None
-            self._on_report(report)
+            if report.event == "secret":
+                self._output.secrets.add(content_of(report.secret), is_setting=report.keeps)
+            else:
+                self._on_report(report)
         return True
+
+    def _receive_all(self) -> None:
+        while not self._reports.closed and self._receive():
+            pass
 
     async def _watch(self) -> None:
         """Wait for the end of the process, handle its last reports, close its pipes, and call `on_exit`.
@@ -381,8 +391,7 @@ class Child(SignalledProcess):
         """
         code = await self._wait()
         try:
-            while self._receive():
-                pass
+            self._receive_all()
         finally:  # the exit must be reported, whatever the process wrote
             asyncio.get_running_loop().remove_reader(self._reports)
             self._reports.close()
@@ -431,7 +440,7 @@ class Output:
 
     The process writes to a file. Unlike a pipe, a file never blocks and outlives the process, so nobody waits for the
     launcher. The launcher moves each line into the log, as an event with the name of the process, and cuts the moved
-    lines out of the file.
+    lines out of the file. It masks the secrets that the process has reported, and cuts lines with one out at once.
     """
 
     def __init__(self, path: Path, process: str) -> None:
@@ -443,6 +452,8 @@ class Output:
         self._cut = 0  # bytes that were cut out of the file
         self._lines: Lines | None = None  # created late: most processes write nothing
         self.is_open = True
+        self.secrets = KnownSecrets()
+        self.catch_up: Callable[[], None] = lambda: None  # reads the reports, in which a secret precedes its output
         self.observer: GilObserver | None = None  # has a blocked process write its stacks to this file
 
     @property
@@ -488,7 +499,9 @@ class Output:
         status = os.fstat(self._handle)
         if status.st_size == self._moved:
             return
+        self.catch_up()
         self._lines = self._log()
+        has_secret = False
         event = {
             "level": "warning",
             "hlc": hlc.from_wall(min(status.st_mtime_ns, time.time_ns())),
@@ -501,11 +514,16 @@ class Output:
             self._moved += left_out
         while self._moved < status.st_size:
             part = os.pread(self._handle, min(PART_BYTES, status.st_size - self._moved), self._moved)
-            whole = part[: part.rfind(b"\n") + 1] or part  # a character of several bytes stays whole
-            self._lines.say(event, whole.decode("utf-8", "backslashreplace"))
-            self._moved += len(whole)
+            whole = part[: part.rfind(b"\n") + 1]  # a character of several bytes stays whole, and so does a secret
+            if not whole and self.is_open and len(self.secrets.forms) > 1 and len(part) < PART_BYTES:
+                break
+            text = (whole or part).decode("utf-8", "backslashreplace")
+            masked = self.secrets.masked(text)
+            has_secret |= masked != text
+            self._lines.say(event, masked)
+            self._moved += len(whole or part)
         self._lines.flush()
-        if self._moved - self._cut >= PART_BYTES:
+        if has_secret or self._moved - self._cut >= PART_BYTES:
             self._forget()
 
     def _forget(self) -> None:
@@ -520,10 +538,10 @@ class Output:
 
     def close(self) -> None:
         """Move the remaining lines after the process has ended, and close the file."""
+        self.is_open = False
         self.move()
         if os.fstat(self._handle).st_size == self._moved:
             os.ftruncate(self._handle, 0)
         os.close(self._handle)
-        self.is_open = False
         if self._lines is not None:
             self._lines.close()

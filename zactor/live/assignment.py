@@ -109,6 +109,7 @@ class ProcessReport(msgspec.Struct, frozen=True, omit_defaults=True):
     - `image`: the `state` of snapshot `number` is `held`, `taken`, `ended` or `lost`.
     - `stamp`: a state folder has a new stamp.
     - `losses`: the counts of dead letters or of lost messages have changed.
+    - `secret`: the process has got to know the `secret`, for good if it `keeps` it. This is not passed on.
     - `crash`: the log has a failure for which a crash report is due.
     - `repeat`: the process has received a task that a `map` sends again.
     """
@@ -125,6 +126,7 @@ class ProcessReport(msgspec.Struct, frozen=True, omit_defaults=True):
     lost: dict[str, int] = {}
     degraded: str = ""
     stamped: Stamped | None = None  # for `stamp`
+    secret: str = ""  # in its marked form
 
     def line(self) -> bytes:
         """Return one line of JSON, short enough for readers with a limit."""

@@ -15,6 +15,7 @@ import contextlib
 import faulthandler
 import math
 import os
+import select
 import signal
 import sys
 from collections.abc import Callable
@@ -38,6 +39,8 @@ from zactor.plugins import import_path, kept_imports
 from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.system.exit_codes import EXIT_ENDED
 from zactor.system.own_process import die_with_parent
+from zactor.values import masking
+from zactor.values.secret import Secret, marked
 from zactor.version import too_old_text
 
 EXIT_FAILED = 1
@@ -71,6 +74,13 @@ class Pipes:
         self._rest = b""
         self._stopped = asyncio.Event()
         self._folder = ""
+        self._pid = os.getpid()
+        masking.known.on_added = self._report_secret
+
+    def _report_secret(self, text: str, is_setting: bool) -> None:
+        """Tell the launcher of a secret, since it logs the output of subprocesses. A paused launcher stops no node."""
+        if os.getpid() == self._pid and (is_setting or _has_room(self._reports)):
+            self.report(ProcessReport("secret", secret=marked(Secret(text)), keeps=is_setting))
 
     def report(self, report: ProcessReport) -> None:
         """Send a report to the launcher, unless the launcher is gone."""
@@ -139,6 +149,12 @@ class Pipes:
         await self._stopped.wait()
 
 
+def _has_room(pipe: int) -> bool:
+    poll = select.poll()
+    poll.register(pipe, select.POLLOUT)
+    return bool(poll.poll(0))
+
+
 async def _serve(pipes: Pipes, host: NodeProcess, folder: str, loop: NodeLoop) -> int:
     """Run the nodes until they end or the launcher says stop, then stop them. Return the exit code."""
     mark = os.environ.get(MARK, "none")
@@ -191,7 +207,7 @@ async def _run(pipes: Pipes, assignment: Assignment, loop: NodeLoop, ending: Nod
         host = NodeProcess(assignment, pipes.report)
         endpoint = host.bind()
     except (UserError, TypeError, OSError) as error:
-        pipes.report(ProcessReport("failed", because=str(error)))
+        pipes.report(ProcessReport("failed", because=masking.shown_text(str(error))))
         return EXIT_USAGE, _print
     calm_allocator()
     ending.remember()

@@ -128,7 +128,7 @@ class NodeProcess:
         self._watchdog = LoopWatchdog(self.world, assignment.curve)
         self._stalls: StallWatch | None = None
         self._vitals: VitalsSampler | None = None
-        self.world.hooks.masked = masking.masked_text
+        self.world.hooks.masked = masking.shown_text
         self.world.hooks.on_state = self._observe
         self.world.hooks.on_disk_failure = self._all_stopped.set  # a stop would else wait in vain
         self._account = AccountFile(Path(assignment.account)) if assignment.account else None
@@ -282,6 +282,7 @@ class NodeProcess:
 
         `ready` is held back until the node's shards begin; the wait began at `since_s`.
         """
+        because = masking.shown_text(because)
         if state == "failed":
             self.failure = because
             self._ended.set()
@@ -390,7 +391,8 @@ class NodeProcess:
         node = min(self._instances, key=lambda name: bool(self._instances[name].sharding), default=None)
         if node is not None:
             keeps = node in self._folders.keeping
-            self._report(ProcessReport("life", node=node, state="stopped", because=UNFINISHED + what, keeps=keeps))
+            because = UNFINISHED + masking.shown_text(what)
+            self._report(ProcessReport("life", node=node, state="stopped", because=because, keeps=keeps))
 
     async def ended(self) -> None:
         """Wait until every node has stopped, or one has failed for good."""
@@ -398,7 +400,7 @@ class NodeProcess:
 
     def fail(self, because: str) -> None:
         """End the wait of `ended`, so that the process ends without an orderly stop. An earlier reason stays."""
-        self.failure = self.failure or because
+        self.failure = self.failure or masking.shown_text(because)
         self._ended.set()
 
     def note_stop(self, because: str, *, is_patient: bool) -> None:

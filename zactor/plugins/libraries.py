@@ -53,7 +53,7 @@ LIBRARIES = (
     Library("pyzmq", "zmq", "27", "27.3"),
     Library("msgpack", "msgpack", "1.1", "1.2"),
     Library("msgspec", "msgspec", "0.23", "0.23", below="0.24"),
-    Library("structlog", "structlog", "25.1", "26.1", below="27"),
+    Library("structlog", "structlog", "25.1", "26.1"),
     Library("typer", "typer", "0.28", "0.35"),
     Library("ruamel.yaml", "ruamel.yaml", "0.18.10", "0.19"),
     Library("crc32c", "crc32c", "2.7", "2.9"),

@@ -45,6 +45,7 @@ from zactor.recording.file import (
 from zactor.recording.mailbox import RecordedMailbox, each_row
 from zactor.recording.values import LostValue, thaw
 from zactor.values.codec import encoded, exactly
+from zactor.values.error_texts import IS_MASKED, failure_of
 
 ANSWERS = ("full", "unsent", "timer_cancelled", "spawned", "chance", "clock", "halted")
 """The tags of inputs that answer a call of the actor at once, within the handler."""
@@ -332,7 +333,7 @@ class ActorExtract:
         elif how == "error" and value[0] == "error":  # other exceptions are results of calls, and no answers
             error = thaw(value)
             if isinstance(error, ActorFailed | Refused):  # other errors may come from the kernel
-                self._answered(number, RecordedOutput(to, "error", (error.wire, str(error))))
+                self._answered(number, RecordedOutput(to, "error", (error.wire, str(error), IS_MASKED in vars(error))))
 
     def _answered(self, number: int, known: RecordedOutput) -> None:
         self.answers.setdefault(number, []).append(known)
@@ -362,8 +363,9 @@ class ActorExtract:
             if kind == "$reply":
                 self._answered(letter.id, RecordedOutput(target, "", bytes(letter.body), pieces))
             elif kind == "$error":
-                wire, text, _ = msgspec.msgpack.decode(letter.body)
-                self._answered(letter.id, RecordedOutput(target, "error", (wire, text)))
+                wire, text, detail = msgspec.msgpack.decode(letter.body)
+                is_masked = IS_MASKED in vars(failure_of(wire, text, detail))
+                self._answered(letter.id, RecordedOutput(target, "error", (wire, text, is_masked)))
             elif not kind.startswith("$") and (letter.ask is None or place_in(letter.ask.chain) is None):
                 body = bytes(letter.body)
                 self.sent[letter.id] = RecordedOutput(target, kind, body, pieces, letter.cause, letter.root)

@@ -28,6 +28,8 @@ from zactor.stored_names import stored_name_of
 from zactor.system.checksum import crc32c
 from zactor.values import classes, codec, models, stored
 from zactor.values.array_pieces import StandInBytes
+from zactor.values.error_texts import IS_MASKED, failure_of, shown_error, wire_form
+from zactor.values.secret import MARK, Secret
 from zactor.values.shapes import byte_fields, is_model, is_struct, is_tensor, names_of
 from zactor.values.times import has_text
 from zactor.world import Append, Call, InThread, Iterate
@@ -287,21 +289,40 @@ class _Freezer:
         inner = _Freezer(False, ATTRIBUTE_ITEMS_MAX, may_share=True)
         inner._is_in_error = True
         try:
-            return inner.freeze(value)
+            return _without_secrets(inner.freeze(value))
         except (NotRecordable, RecursionError) as problem:
             return unkept(problem)
 
     def _error(self, error: BaseException) -> Any:
-        try:
-            fields = [self.freeze(item) for item in error.args]
-        except NotRecordable:
-            fields = [str(error)]
-        kind = type(error)
-        detail, wire = (error.detail, error.wire) if isinstance(error, Failure) else ("", "")
-        if wire:
-            return _tagged("error", *stored_name_of(kind), fields, detail, wire, str(error))
+        """Freeze an exception with its shown text. A part that may have what the text hides is left out."""
+        kind = stored_name_of(type(error))
+        if isinstance(error, Failure):
+            wire, text, detail = wire_form(error)
+            return _tagged("error", *kind, [], detail, wire, text)
+        text = str(error)
+        shown = shown_error(text)
         attributes = {name: self._attribute(item) for name, item in attributes_of(error).items() if item is not error}
-        return _tagged("raised", *stored_name_of(kind), fields, attributes, _text(str(error)))
+        try:
+            fields = [_without_secrets(self.freeze(item)) for item in error.args]
+        except NotRecordable:
+            fields = [_text(shown)]
+        if shown != text:  # a redactor has seen only the text, so any other text may have the same content
+            fields = [each if each.__class__ is int else _text(shown) for each in fields]
+            left_out = unkept(NotRecordable("the text of its exception was masked"))
+            attributes = {name: each if each.__class__ in _NO_TEXTS else left_out for name, each in attributes.items()}
+            attributes[IS_MASKED] = True
+        return _tagged("raised", *kind, fields, attributes, _text(shown))
+
+
+_NO_TEXTS = (type(None), bool, int, float)
+
+
+def _without_secrets(frozen: Any) -> Any:
+    """Return a frozen part of an exception. Raises `NotRecordable` if it has a secret that was revealed."""
+    content = encode(frozen).decode(errors="replace").replace(MARK, "")  # the tape blanks marked secrets
+    if Secret.masked(content) != content:
+        raise NotRecordable("it contains a secret")
+    return frozen
 
 
 def _text(value: str) -> Any:
@@ -423,7 +444,7 @@ def _row(module: str, name: str, items: list[Any], fields: list[str]) -> Any:
 
 def _error(kind: Any, items: list[Any], detail: str, wire: str, text: str) -> BaseException:
     if wire:
-        return Failure.from_wire(wire, text, detail)
+        return failure_of(wire, text, detail)
     try:
         error: BaseException = kind(*items)
     except Exception:  # the constructor's arguments differ from `args`

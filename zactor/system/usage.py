@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import resource
 import sys
 import threading
@@ -15,26 +16,28 @@ from zactor.system.own_process import resident_bytes
 from zactor.system.support import IS_LINUX
 from zactor.system.threads import unpatched
 
+_RESIDENT = re.compile(rb"^Rss(?:Anon|Shmem):\s*(\d+) kB", re.MULTILINE)
+
 
 class UsageGauges:
     """Reads the usage of this process, from any thread. A method returns None if the system does not tell."""
 
     def __init__(self) -> None:
-        self._statm: int | None = None
+        self._status: int | None = None
         self._clock: int | None = None
         if sys.platform == "linux":
             self._clock = time.pthread_getcpuclockid(unpatched("_thread", "get_ident")())
             with contextlib.suppress(OSError):
-                self._statm = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
+                self._status = os.open("/proc/self/status", os.O_RDONLY | os.O_CLOEXEC)
 
     def memory_bytes(self) -> int | None:
-        """Return the resident memory without mapped files, such as the recording. On macOS, return the peak of all."""
+        """Return the resident memory with shared arrays, and without mapped files. On macOS, return the peak of all."""
         if not IS_LINUX:
             return resident_bytes()
         with contextlib.suppress(OSError, ValueError):
-            if self._statm is not None:
-                _size, resident, of_files, *_ = os.pread(self._statm, 256, 0).split()
-                return (int(resident) - int(of_files)) * resource.getpagesize()
+            if self._status is not None:
+                sizes = _RESIDENT.findall(os.pread(self._status, 1 << 16, 0))
+                return sum(map(int, sizes)) << 10 if sizes else resident_bytes()  # gVisor has no such lines
         return None
 
     def own_thread_cpu_ns(self) -> int | None:
@@ -43,9 +46,9 @@ class UsageGauges:
 
     def close(self) -> None:
         """Close the file that tells the memory."""
-        if self._statm is not None:
-            os.close(self._statm)
-            self._statm = None
+        if self._status is not None:
+            os.close(self._status)
+            self._status = None
 
 
 def files_and_limit() -> tuple[int | None, int | None]:

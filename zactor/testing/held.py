@@ -8,12 +8,12 @@ from typing import Any
 import msgspec
 
 from zactor.debug.shown import kind_of, unpacked
-from zactor.errors import Failure
 from zactor.kernel.delivery.incoming import REPLY
 from zactor.kernel.formats.wire import PART
 from zactor.kernel.versions import read_answer, read_message
 from zactor.message import Opaque
 from zactor.sim.holding import ERROR, WaitingLetter
+from zactor.values.error_texts import failure_of
 
 
 @dataclass(frozen=True)
@@ -71,7 +71,7 @@ def _message(waiting: WaitingLetter, target: str, body: Opaque) -> Any:
 
 def _answer(asked: Any, kind: str, body: Opaque) -> Any:
     if kind == ERROR:
-        return Failure.from_wire(*msgspec.msgpack.decode(body.body))
+        return failure_of(*msgspec.msgpack.decode(body.body))
     if kind.startswith(PART):
         return None
     if isinstance(asked, Opaque):

@@ -18,7 +18,7 @@ from typing import Any
 
 from zactor.tracing.current import make_current
 from zactor.tracing.w3c import log_fields
-from zactor.values.secret import Secret
+from zactor.values.masking import shown_text
 from zactor.values.text import readable
 
 FAILURES_LOGGER = "zactor.failures"
@@ -124,4 +124,4 @@ def _masked(value: object) -> object:
 
 def _safe(text: str) -> str:
     """Return a text without secrets, and without lone surrogates, for which an exporter would drop the whole text."""
-    return readable(Secret.masked(text))
+    return readable(shown_text(text))

@@ -54,12 +54,11 @@ class Secret:
         The returned text is an ordinary `str`, so take care where you pass it.
 
         In logs, each process masks the secrets that it knows: those in the settings of its nodes, and the last 32 that
-        it has revealed. Masking covers log events, printed lines and error messages, even if the secret is URL-encoded.
-        These are not masked:
+        it has revealed. Masking covers log events, printed lines, the output of subprocesses, and each copy of an
+        error message, even if the secret is URL-encoded. These are not masked:
 
         - Secrets of fewer than 4 characters.
         - Secrets in other encodings, such as Base64.
-        - The output of subprocesses.
 
         Recordings (the files that `zactor replay` reads) leave out the text of secrets. Keep these files private
         anyway, for two reasons:
@@ -75,10 +74,9 @@ class Secret:
         - The replay reports a wrong checksum if the actor has read a secret from stored state: from its journal on
           disk, or from data that `zactor state restore` sent. This does not mean that your stored data is damaged.
         """
-        digits = self._digits()
-        if digits[0] == "*":
+        if self._digits()[0] == "*":
             return BLANK
-        text = bytes.fromhex(digits).rstrip(b"\xff").decode("utf-8", "surrogatepass")
+        text = content_of(self._marked)
         Secret.on_reveal(text)
         return text
 
@@ -119,6 +117,11 @@ def secret_of(plain: Any) -> Secret:
 def marked(secret: Secret) -> str:
     """Return the text in which a secret is sent and stored. It has a mark, by which recordings find and blank it."""
     return secret._marked
+
+
+def content_of(form: str) -> str:
+    """Return the text in a marked form, without telling `Secret.on_reveal`. Raises ValueError if it is blanked."""
+    return bytes.fromhex(form[len(MARK) : -1]).rstrip(b"\xff").decode("utf-8", "surrogatepass")
 
 
 class _Blanked(str):

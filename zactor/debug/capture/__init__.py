@@ -20,6 +20,7 @@ from zactor.debug.capture import chains, handler_failures, listeners, records
 from zactor.debug.capture.fields import Fields
 from zactor.debug.capture.listeners import LogListener
 from zactor.kernel import events
+from zactor.values import error_texts
 
 
 class _Outlet:
@@ -80,3 +81,4 @@ def listening(listener: LogListener) -> Iterator[None]:
 
 def _renew() -> None:
     events.outlet = next((_Outlet(each) for each in listeners.present if not each.is_simulated), None)
+    error_texts.redact = None if events.outlet is None else handler_failures.redacted

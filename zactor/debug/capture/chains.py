@@ -105,6 +105,7 @@ def _hook() -> None:
         return
     from zactor.debug.capture import async_methods  # imports asyncio, as structlog has
 
+    _check_fit(structlog)
     _structlog = structlog
     async_methods.hook()
     if events.outlet is not None:
@@ -118,6 +119,26 @@ def _hook() -> None:
     base._process_event = FunctionType(_process_event.__code__, disguise)
     for factory in (structlog.PrintLoggerFactory, structlog.WriteLoggerFactory):
         factory.__call__ = _naming(factory.__call__)  # type: ignore[method-assign]
+
+
+def _check_fit(structlog: Any) -> None:
+    """Raise ImportError unless this structlog runs its processors as the hook expects. Else it would skip redactors."""
+    seen = []
+
+    def end(_logger: Any, method: str, fields: Fields) -> str:
+        seen.append((method, fields))
+        return "line"
+
+    try:
+        bound = structlog.BoundLoggerBase("logger", [end], {"bound": 1})
+        parts = (bound._logger, list(bound._processors), bound._context, bound._process_event("info", "name", {}))
+    except (AttributeError, TypeError):
+        parts = None
+    if parts != ("logger", [end], {"bound": 1}, (("line",), {})) or seen != [("info", {"bound": 1, "event": "name"})]:
+        raise ImportError(
+            f"zactor cannot take the events of structlog {structlog.__version__} into its log; upgrade zactor, or "
+            "install an earlier structlog"
+        )
 
 
 _original: Any = None  # never set: `_hook` runs the code of `_process_event` with the globals `disguise`
@@ -288,9 +309,12 @@ def _finished(last: Processor, logger: Any, method: str, fields: Fields) -> Fiel
 
 
 def processed(
-    level: str, node: str, event: str, fields: Fields, *, at_any_level: bool = False
+    level: str, node: str, event: str, fields: Fields, *, at_any_level: bool = False, drops: bool = True
 ) -> tuple[str, Fields] | None:
-    """Pass an event of `self.log` through the user's processors. Return name and fields, or None if it is dropped."""
+    """Pass an event of `self.log` through the user's processors. Return name and fields, or None if it is dropped.
+
+    Without `drops`, a processor that drops the event is skipped.
+    """
     if _structlog is None:
         return event, fields
     if not _structlog.is_configured():  # of the default processors, only `merge_contextvars` adds anything new
@@ -309,7 +333,11 @@ def processed(
             logger = config["logger_factory"]()
         with _called_from(_caller()):
             for step in steps:
-                found = step(logger, level, found) if keeper is None else keeper.run(step, logger, level, found)
+                try:
+                    found = step(logger, level, found) if keeper is None else keeper.run(step, logger, level, found)
+                except _structlog.DropEvent:
+                    if drops:
+                        raise
             if processors and processors[-1] is _structlog.stdlib.ProcessorFormatter.wrap_for_formatter:
                 found = _through_handlers_formatter(logger, level, found, fields, keeper)
         found = _named(found, processors) if keeper is None else _named(keeper.finished(found), processors, keeper.keys)

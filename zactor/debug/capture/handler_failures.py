@@ -2,6 +2,8 @@
 
 Commands draw conclusions from that event. So it keeps the names of its fields and the exception's class, also if a
 processor drops it or raises. Its texts are then withheld, since a later processor may have had to redact them.
+
+The other copies of that error's text get the result. The texts of other errors pass the processors in `redacted`.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from zactor.debug.capture import chains
 from zactor.debug.capture.fields import Fields
 from zactor.debug.capture.moved_names import WITHHELD
 from zactor.errors import raised_class
+from zactor.values.error_texts import remember
 
 _KEPT = ("where", "key", "batch_size", "batch_ids")
 
@@ -27,7 +30,17 @@ def processed_failure(node: str, fields: Fields) -> Fields:
     kind = raised_class(fields["error"])
     if raised_class(own["error"]) != kind:
         own["error"] = f"{node}: {kind}: {own['error']}"
+    remember(fields["traceback"], own["traceback"])
+    remember(fields["error"].partition(f"{kind}: ")[2], own["error"].partition(f"{kind}: ")[2])
+    remember(fields["error"], own["error"])
     return own | {name: value for name, value in found.items() if name not in own}
+
+
+def redacted(text: str) -> str:
+    """Return the text of an error after the processors. They see it in a debug event, which no log gets."""
+    _, found = chains.processed("debug", "", "error_text", {"error": text}, at_any_level=True, drops=False) or ("", {})
+    is_kept = repr(text)[1:-1] in repr(found)  # perhaps under another name
+    return text if is_kept else str(found.get("error", WITHHELD))
 
 
 def _handler_variables() -> Context:

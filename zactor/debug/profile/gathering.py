@@ -170,7 +170,7 @@ class ProfileReader:
         yield from messages.traffic_lines(window)
         head = window.by_id[max(trees, key=lambda number: len(trees[number]))]
         if len(trees[head.id]) >= messages.COUNT_MIN:
-            yield messages.root_line(window, self._root_of(head), [len(each) for each in trees.values()])
+            yield messages.root_line(self._root_of(head), [len(each) for each in trees.values()])
         busiest = window.streams[0]
         yield from messages.typical_lines(window, busiest, self._targets_of(messages.sample_of(busiest.now)))
 

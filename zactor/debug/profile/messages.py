@@ -10,7 +10,7 @@ from zactor.debug.diagnosis.facts import group_of
 from zactor.debug.diagnosis.history import is_within
 from zactor.debug.profile.model import MessageStream, MessageWindow, ProfileLine, WindowMessage
 from zactor.debug.request.model import DelayReason
-from zactor.debug.request.sentences import call_cut, reason_text, span_text
+from zactor.debug.request.sentences import reason_text, span_text
 from zactor.values.phrases import shortened
 
 SAMPLE_SIZE = 100
@@ -54,9 +54,9 @@ def typical_lines(window: MessageWindow, stream: MessageStream, targets: Sequenc
     shares = {}
     for words, values in columns.items():
         counts = Counter(values)
-        for value, count in counts.most_common(1):
+        for _, count in counts.most_common(1):
             if count / len(values) > max(1 / 4, min(2 / 3, 3 / len(counts))):  # far more than its fair share
-                shares[words + shortened(value, 30)] = count / len(values)
+                shares[words] = count / len(values)
     if shares:
         text = f"{stream.name}: " + ", ".join(f"{share:.0%} {words}" for words, share in shares.items())
         yield ProfileLine("traffic", stream.node, text, max(shares.values()))
@@ -66,7 +66,7 @@ def _arguments(window: MessageWindow, sample: list[WindowMessage]) -> dict[str, 
     columns: dict[str, list[str]] = {}
     for each in sample:
         for name, value in window.contents.fields(each.kind, each.body, (each.target, each.sender)).items():
-            columns.setdefault(f"have {name}=", []).append(value)
+            columns.setdefault(f"have the same {name}", []).append(value)
     return columns
 
 
@@ -87,9 +87,9 @@ def trees_of(window: MessageWindow) -> dict[int, list[WindowMessage]]:
     return trees
 
 
-def root_line(window: MessageWindow, root: WindowMessage, sizes: Sequence[int]) -> ProfileLine:
+def root_line(root: WindowMessage, sizes: Sequence[int]) -> ProfileLine:
     """Return the line for the root of the largest tree. `sizes` has the numbers of messages in all trees."""
-    text = f"largest root: {max(sizes):,} messages (median {median_high(sizes):,}) for {_call(window, root, 60)}"
+    text = f"largest root: {max(sizes):,} messages (median {median_high(sizes):,}) for {root.name}"
     return ProfileLine("traffic", group_of(root.target), text, max(sizes))
 
 
@@ -112,7 +112,7 @@ def slowest_line(window: MessageWindow, request: WindowMessage) -> ProfileLine:
     """Return the line for the slowest request, with the medians of its stream."""
     stream = next(each for each in window.streams if (each.node, each.name) == (group_of(request.target), request.name))
     span_ns = request.span_ns or 0
-    text = f"{_call(window, request, 30)} at {stream.node} took {span_text(span_ns)}; {_medians(stream)}"
+    text = f"{request.name} at {stream.node} took {span_text(span_ns)}; {_medians(stream)}"
     return ProfileLine("slow", stream.node, text, span_ns, max(_spans(stream.before), default=None))
 
 
@@ -250,9 +250,3 @@ def _errors_text(messages: Sequence[WindowMessage]) -> str:
         words = f": {shortened(text, 60)}" if alike == count else f" ({alike:,} x {shortened(text, 60)})"
         parts.append(f"{count:,} x {error}{words if text else ''}")
     return ", ".join(parts)
-
-
-def _call(window: MessageWindow, message: WindowMessage, length_max: int) -> str:
-    if not message.kind:
-        return message.name
-    return call_cut(window.contents.text(message.kind, message.body, (message.target, message.sender)), length_max)

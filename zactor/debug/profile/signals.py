@@ -73,6 +73,8 @@ def warning_lines(events: Iterable[Event], span: ProfileSpan) -> Iterator[Profil
         total = sum(map(_times, group))
         count = sum(_times(each) for each in group if time_ns(each) >= span.middle_ns)
         fields = with_units({key: value for key, value in last.items() if key not in _UNTOLD and value != name})
+        if isinstance(fields.get("message"), str):  # a profile shows no values of a message's fields
+            fields["message"] = fields["message"].partition("(")[0]
         text = f"{name} at {first_few(nodes, 2)}, {counted(total, 'time')}, "
         text += f"{age_text(span.end_ns - time_ns(last))} ago"
         if cause := fields.get("error") or fields.get("because"):

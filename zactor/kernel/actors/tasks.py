@@ -28,6 +28,7 @@ from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, ON_STOP, WITHDRAWN,
 from zactor.kernel.formats.timeline import AWAITING, FINISHED, HANDLER, HOLDING, SUSPENDED
 from zactor.kernel.tracing import enter
 from zactor.message import Envelope, Ref, format_id
+from zactor.values.error_texts import shown_error
 from zactor.world import Call, InThread
 
 if TYPE_CHECKING:
@@ -108,7 +109,7 @@ def resume(kernel: Kernel, cell: Cell, wait: Wait) -> None:
     elif wait.operation is not None and not wait.awaited and isinstance(wait.error, FAILURES):
         _disk_failed(kernel, cell, wait.error, _CALLS.get(type(wait.operation), "on_disk_failed"))
     elif wait.target is not None and not wait.awaited and isinstance(wait.error, Refused):
-        fields = {"error": str(wait.error), "by": wait.target.name, "message_id": format_id(wait.id)}
+        fields = {"error": shown_error(str(wait.error)), "by": wait.target.name, "message_id": format_id(wait.id)}
         kernel.world.log("info", cell.name, "refused", fields)  # no output of the actor, so not through the tap
 
 

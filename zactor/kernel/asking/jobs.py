@@ -20,6 +20,7 @@ from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Corrupt, Dis
 from zactor.kernel.cell import Cell, JobAsk, Mail, is_shielded, sender_name, without_ask
 from zactor.kernel.formats.wire import ACCEPTANCE, ENDLESS_NS, JOB, PATIENT, SHIELDED
 from zactor.message import Opaque, format_id
+from zactor.values.error_texts import shown_error
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -115,7 +116,7 @@ def unheard(kernel: Kernel, cell: Cell, mail: Mail, error: BaseException, *, is_
     if not mail.id:  # a `Later` that was made outside of a handler stands for no message
         return
     if isinstance(error, Refused) and not isinstance(error, DiskFull | Corrupt):
-        fields = {"error": str(error), "to": sender_name(mail), "message_id": format_id(mail.id)}
+        fields = {"error": shown_error(str(error)), "to": sender_name(mail), "message_id": format_id(mail.id)}
         kernel.world.log("info", cell.name, "refused", fields)
         return
     kernel.handled -= 1  # a turn has counted the message as handled, and `Kernel.books` must not have it twice

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Raw, ValidationError
 
-from zactor.errors import ActorStopped, AskCycle, Failure, Forbidden, Overloaded, Unhandled
+from zactor.errors import ActorStopped, AskCycle, Forbidden, Overloaded, Unhandled
 from zactor.kernel.addresses import ROUTED, sort_in
 from zactor.kernel.asking.asks import note_wrong_answer
 from zactor.kernel.cell import MAILBOX_BYTES, SENT_FLAGS, Cell, Mail, RemoteAsk
@@ -48,6 +48,7 @@ from zactor.kernel.versions import decoder_of_several, find_handler, other_sort,
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque, decoder
 from zactor.values.classes import without_imports
 from zactor.values.codec import read
+from zactor.values.error_texts import failure_of
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -356,7 +357,7 @@ class IncomingMail:
     def _on_error(self, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
         wait = self._kernel.pending.get(letter.id)
         if wait is not None and wait.target is not None and wait.target.peer is link:
-            failure = Failure.from_wire(*_error(letter.body))
+            failure = failure_of(*_error(letter.body))
             self._kernel.hooks.on_failure_received(failure)
             self._kernel.settle(wait, None, failure)
 

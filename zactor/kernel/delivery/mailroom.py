@@ -46,7 +46,7 @@ from zactor.kernel.queries.work import FullMailboxes
 from zactor.message import NAME_LENGTH_MAX, Opaque, Ref, detached
 from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import SCALARS
-from zactor.values.text import readable
+from zactor.values.error_texts import wire_form
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -249,8 +249,7 @@ class Mailroom:
                 error = unsendable_answer(sender, problem, cell, ask.message, value)
         if error is not None:
             known = error if isinstance(error, Failure) else ActorFailed(f"{type(error).__name__}: {error}")
-            about = (known.wire, readable(str(known))[:10_000], readable(known.detail)[:100_000])
-            large_bytes = link.answer("$error", sender, numbers, about)
+            large_bytes = link.answer("$error", sender, numbers, wire_form(known))
         if large_bytes >= FRAME_BYTES and arrived_bytes(link, kernel.hooks.arrived_bytes, [CONTROL]) is not None:
             # On a slow link, answers that come too late would delay the next ones, until all come too late.
             link.lanes[BULK].expire_answer(large_bytes, ask.deadline_ns)

@@ -19,6 +19,7 @@ from zactor.kernel.events import user_code
 from zactor.kernel.formats.reports import ActorReport, LinkReport, ProcessInspection, TotalsReport
 from zactor.kernel.formats.work import A_THREAD, A_TIMER
 from zactor.message import format_id
+from zactor.values.error_texts import shown_error
 from zactor.values.phrases import shortened
 from zactor.values.text import readable
 from zactor.version import VERSION
@@ -144,7 +145,7 @@ def _about(cell: Cell) -> ActorReport:
         "restarts": 0 if cell.restarts is None else cell.restarts.count,
         "waits_for": waits_for,
         "awaits": None if busy is None else awaited(busy.wait),
-        "last_error": None if cell.last_error is None else cell.last_error[:ERROR_LENGTH_MAX],
+        "last_error": None if cell.last_error is None else cell.kernel.hooks.masked(cell.last_error)[:ERROR_LENGTH_MAX],
         "status": status(cell),
     }
     if cell.durable is not None:
@@ -204,8 +205,10 @@ def _own_status(cell: Cell, actor: Actor | None) -> str:
     finally:
         actor._cell = cell
     if call.error is not None:
-        text = f"its status failed: {type(call.error).__name__}: {call.error}"
-    start = readable(text)[: 2 * STATUS_LENGTH_MAX * STATUS_LINES_MAX]  # splitting a huge text would take long
+        text = f"its status failed: {type(call.error).__name__}: {shown_error(str(call.error))}"
+    start = readable(cell.kernel.hooks.masked(text))[
+        : 2 * STATUS_LENGTH_MAX * STATUS_LINES_MAX
+    ]  # splitting a huge text would take long
     lines = start.splitlines()[:STATUS_LINES_MAX]
     return "\n".join(map(_short, lines))
 
@@ -237,8 +240,9 @@ def early_warnings(cell: Cell) -> dict[str, str]:
     finally:
         actor._cell = cell
     if call.error is not None:
-        found = [("early_warnings_failed", f"{type(call.error).__name__}: {call.error}")]
-    return {_short(readable(name)): _short(readable(text)) for name, text in found[:STATUS_LINES_MAX]} | durable
+        found = [("early_warnings_failed", f"{type(call.error).__name__}: {shown_error(str(call.error))}")]
+    masked = cell.kernel.hooks.masked
+    return {_short(readable(name)): _short(readable(masked(text))) for name, text in found[:STATUS_LINES_MAX]} | durable
 
 
 def report_warnings_by(cell: Cell, warnings_of: Callable[[str], Mapping[str, str]]) -> None:
