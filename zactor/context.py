@@ -15,7 +15,7 @@ from zactor.errors import Failure, ReplyDropped
 from zactor.storage.disk import Disk as Disk
 from zactor.units import TimeSpan, to_ns
 from zactor.values.event_names import renamed
-from zactor.world import Hear, Listen, ListenAs, ListenWithKeys, Say
+from zactor.world import Hear, Listen, ListenAs, ListenToAll, ListenWithKeys, Say
 
 if TYPE_CHECKING:
     from zactor.actor import Actor
@@ -174,7 +174,9 @@ class ZeroMQPort:
     def __init__(self, cell: Cell) -> None:
         self._cell = cell
 
-    def listen(self, address: str, socket: Literal["ROUTER", "PUB", "SUB"] = "ROUTER") -> Awaitable[str]:
+    def listen(
+        self, address: str, socket: Literal["ROUTER", "PUB", "SUB"] = "ROUTER", *, all_users: bool = False
+    ) -> Awaitable[str]:
         """Bind the socket to `tcp://127.0.0.1:PORT` or `ipc://PATH`. The result is the bound address.
 
         The socket type decides the form of the messages in `recv` and `send`:
@@ -182,12 +184,15 @@ class ZeroMQPort:
         - With `ROUTER`, the default, a message is `[connection_name, frame, ...]`. The name identifies the peer.
         - With `PUB` or `SUB`, a message is just `[frame, ...]`.
 
+        A TCP port serves only the programs of your own user and of root, unless you pass `all_users=True`. A system
+        other than Linux does not tell the user of a program, so there the port serves nobody without that option.
+
         Raises:
             Refused: The address cannot be bound. You get this error when you await the result.
         """
-        if socket == "ROUTER":
+        if socket == "ROUTER" and not all_users:
             return self.open(address)
-        operation = ListenAs(self._cell.folder, address, socket=socket)
+        operation = (ListenToAll if all_users else ListenAs)(self._cell.folder, address, socket=socket)
         return self._cell.kernel.waits.operate(self._cell, operation, None)
 
     def _listen_with_keys(self, address: str) -> Awaitable[str]:

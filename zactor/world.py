@@ -252,6 +252,10 @@ class ListenAs(Listen, frozen=True):
     socket: str = "SUB"
 
 
+class ListenToAll(ListenAs, frozen=True):
+    """Open the port as a `ROUTER`, a `PUB` or a `SUB` socket that also serves the other users of this computer."""
+
+
 class ListenWithKeys(Listen, frozen=True):
     """Open a paced port for the programs, on any computer, whose keys have the right `ask` or `work` for a `node`.
 

@@ -16,6 +16,7 @@ With keys, a connection needs the right `ask` for a request, and the right `work
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -82,14 +83,14 @@ class BalancerGateway:
         self._forbidden_count = 0
         self._deferral_count = 0
 
-    async def open(self) -> None:
+    async def open(self, *, all_users: bool) -> None:
         """Listen for external programs, and let the plain workers from before a restart join again.
 
         Raises `Refused` if the address is unusable.
         """
         zeromq = self._actor.zeromq
         await self.workers.load()
-        listen = zeromq._listen_with_keys if self.port.has_keys else zeromq.listen
+        listen = zeromq._listen_with_keys if self.port.has_keys else partial(zeromq.listen, all_users=all_users)
         address = await listen(self._services.listen)
         self._actor.log.info("listening", address=address, keys=self.port.has_keys, note=self.hint)
         self.workers.expect_all()

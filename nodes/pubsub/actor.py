@@ -44,6 +44,7 @@ class Open(Message[None]):
     """The gateway asks its child to bind the PUB socket at `address`."""
 
     address: str
+    all_users: bool = False
 
 
 class Speak(Message[None]):
@@ -58,7 +59,8 @@ class PubSocket(Actor):
     @on
     async def open(self, message: Open) -> None:
         """Bind the PUB socket. Raises `Refused`."""
-        self.log.info("listening", socket="PUB", address=await self.zeromq.listen(message.address, "PUB"))
+        address = await self.zeromq.listen(message.address, "PUB", all_users=message.all_users)
+        self.log.info("listening", socket="PUB", address=address)
         self.zeromq.recv()  # receives nothing, but makes the kernel close the port when this actor ends
 
     @on
@@ -71,12 +73,14 @@ class PubSubGateway(Actor):
     """Lets plain ZeroMQ clients publish and subscribe to one class of messages, `message`.
 
     `pub` is the address of the PUB socket, which sends the messages to which the gateway subscribes. `sub` is the
-    address of the SUB socket, whose messages the gateway publishes on its topic `heard`.
+    address of the SUB socket, whose messages the gateway publishes on its topic `heard`. Only programs of your own user
+    and of root may connect, unless `all_users` is true.
     """
 
     message: MessageName
     pub: LocalAddress = ""
     sub: LocalAddress = ""
+    all_users: bool = False
     heard: Topic[Any]
 
     needs_own_process = True
@@ -94,9 +98,10 @@ class PubSubGateway(Actor):
         self._refused = 0
         if self.pub:
             self._speaker = self.spawn(PubSocket, "pub")
-            await self.ask(self._speaker, Open(address=self.pub))
+            await self.ask(self._speaker, Open(address=self.pub, all_users=self.all_users))
         if self.sub:
-            self.log.info("listening", socket="SUB", address=await self.zeromq.listen(self.sub, "SUB"))
+            address = await self.zeromq.listen(self.sub, "SUB", all_users=self.all_users)
+            self.log.info("listening", socket="SUB", address=address)
             self.then(self.zeromq.recv(), self._on_received)
 
     @on

@@ -170,7 +170,7 @@ def run_up(
             terminal_of(topology, home, run, is_quiet=is_quiet or apart is not None),
             asyncio.Runner(loop_factory=NodeLoop) as runner,
         ):
-            return runner.run(while_serving(topology.metrics, home, work))
+            return runner.run(while_serving(topology, home, work))
 
 
 async def _announce_ready(topology: Topology, run: Run, started_s: float) -> None:

@@ -16,13 +16,18 @@ from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
 from zactor.cli.client import TopologyClient
+from zactor.cli.common import say
 from zactor.clients.node_states import NodeRow, ProcessAnswer, reports_in, states
 from zactor.errors import UserError, ZactorError
 from zactor.home.folders import Home
 from zactor.kernel.formats.reports import ActorReport, HistogramReport, LimitCounts, ProcessInspection
 from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
+from zactor.home import client_keys
 from zactor.launchers.backup.archive import save_age_s
 from zactor.live import http as status
+from zactor.live.own_users import OwnUsers, no_gate
+from zactor.servers.http.tokens import hash_of_token
+from zactor.topology.model import Topology
 
 LOOPBACK = "127.0.0.1"
 PATH = status.METRICS
@@ -274,12 +279,33 @@ def _escaped(value: str) -> str:
 
 
 # --- the port
-async def while_serving(port: int | None, home: Home, work: Callable[[], Coroutine[Any, Any, int]]) -> int:
-    """Await `work` and return its result. Meanwhile serve the metrics on `port`, unless the port is None."""
-    if port is None:
+_WAYS = "give the caller a token (zactor key new NAME --token --may watch), or start with --metrics-all-users"
+
+
+async def while_serving(topology: Topology, home: Home, work: Callable[[], Coroutine[Any, Any, int]]) -> int:
+    """Await `work` and return its result. Meanwhile serve the metrics, if the topology has a port for them."""
+    if topology.metrics is None:
         return await work()
-    async with status.serving(bound(port), answering(home)):
+    answer = answering(home)
+    if topology.has_public_metrics:
+        gate = no_gate
+    else:
+        answer = _with_tokens(home, answer)
+        gate = OwnUsers(_WAYS, lambda _level, _event, fields: say(f"--metrics: {fields['because']}")).refusal
+    async with status.serving(bound(topology.metrics), answer, gate):
         return await work()
+
+
+def _with_tokens(home: Home, answer: status.Answer) -> status.Answer:
+    """Return a handler that refuses a token unless it may watch all nodes."""
+
+    async def checked(path: str, shown: str) -> status.Reply:
+        rights = client_keys.read(home).get(hash_of_token(shown.encode())) if shown else None
+        if shown and not (rights is not None and rights.allow("watch", "*")):
+            return HTTPStatus.FORBIDDEN, "this token is unknown, or may not watch all nodes\n"
+        return await answer(path, shown)
+
+    return checked
 
 
 def bound(port: int) -> socket.socket:

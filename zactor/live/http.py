@@ -6,7 +6,10 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from http import HTTPStatus
+
+from zactor.live.own_users import Gate, no_gate
 
 HEALTH = "/health"
 READY = "/ready"
@@ -37,8 +40,8 @@ def listening(address: str, port: int) -> socket.socket:
 
 
 @contextlib.asynccontextmanager
-async def serving(bound: socket.socket, answer: Answer) -> AsyncIterator[None]:
-    """Answer HTTP GET requests at a listening socket by `answer`, while the block runs."""
+async def serving(bound: socket.socket, answer: Answer, gate: Gate = no_gate) -> AsyncIterator[None]:
+    """Answer HTTP GET requests at a listening socket while the block runs. `gate` judges those without a token."""
     tasks: dict[asyncio.Task[None], None] = {}
 
     def on_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -46,7 +49,7 @@ async def serving(bound: socket.socket, answer: Answer) -> AsyncIterator[None]:
             oldest = next(iter(tasks))
             del tasks[oldest]
             oldest.cancel()
-        task = asyncio.create_task(_serve(answer, reader, writer))
+        task = asyncio.create_task(_serve(answer, gate, reader, writer))
         tasks[task] = None
         task.add_done_callback(lambda _task: tasks.pop(task, None))
         task.add_done_callback(lambda _task: writer.close())
@@ -60,10 +63,11 @@ async def serving(bound: socket.socket, answer: Answer) -> AsyncIterator[None]:
             task.cancel()
 
 
-async def _serve(answer: Answer, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _serve(answer: Answer, gate: Gate, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     try:
         async with asyncio.timeout(REQUEST_S):
-            status, text = await _reply(answer, (await reader.readuntil(b"\r\n\r\n")).decode("latin-1"))
+            request = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1")
+            status, text = await _reply(answer, request, partial(gate, writer.get_extra_info("socket")))
             body = text.encode()
             head = f"HTTP/1.1 {status.value} {status.phrase}\r\nContent-Type: {TEXT}\r\n"
             writer.write(f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body)
@@ -72,10 +76,12 @@ async def _serve(answer: Answer, reader: asyncio.StreamReader, writer: asyncio.S
         return  # monitors and probes ask again
 
 
-async def _reply(answer: Answer, request: str) -> Reply:
+async def _reply(answer: Answer, request: str, refusal: Callable[[], str]) -> Reply:
     first, *headers = request.split("\r\n")
     method, _, rest = first.partition(" ")
     if method != "GET":
         return HTTPStatus.METHOD_NOT_ALLOWED, "only GET is answered\n"
     token = next((line.split()[-1] for line in headers if line.lower().startswith("authorization:")), "")
+    if not token and (because := refusal()):
+        return HTTPStatus.FORBIDDEN, f"{because}\n"
     return await answer(rest.partition(" ")[0].partition("?")[0], token)

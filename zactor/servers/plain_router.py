@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from zactor.kernel.connections.rights import Rights
 from zactor.live.net import zmtp
 from zactor.live.net.openfiles import raise_limit
+from zactor.live.own_users import Gate, no_gate
 from zactor.servers.replies import WaitingReplies
 from zactor.servers.router import (
     BACKLOG_BYTES_MAX,
@@ -69,7 +70,8 @@ class PlainRouterServer:
     on_slow: Callable[[str, str], None]
     on_full: Callable[[bool], None]
 
-    def __init__(self, listener: socket.socket, on_refused: Callable[[str, str], None]) -> None:
+    def __init__(self, listener: socket.socket, on_refused: Callable[[str, str], None], gate: Gate = no_gate) -> None:
+        self._gate = gate
         self._loop = asyncio.get_running_loop()
         self._listener = listener
         self._on_refused = on_refused
@@ -112,7 +114,10 @@ class PlainRouterServer:
                 self._loop.remove_reader(self._listener)
                 self._pause = self._loop.call_later(ACCEPT_PAUSE_S, self._loop.add_reader, self._listener, self._accept)
                 return
-            self._begin(connection, address[0])
+            if self._gate(connection):
+                connection.close()
+            else:
+                self._begin(connection, address[0])
 
     def _begin(self, connection: socket.socket, host: str) -> None:
         connection.setblocking(False)

@@ -372,6 +372,8 @@ class Topology(msgspec.Struct, frozen=True):
     """The time servers for all processes. Each process has an actor that asks these nodes."""
     metrics: int | None = None
     """The port of this computer at which the metrics are served. The launch sets the port; the file does not."""
+    has_public_metrics: bool = False
+    """Whether that port also serves the other users of this computer without a token."""
     hosts: dict[str, Host] = {}
     """The computers by name, in the order of the file. Without hosts, all processes run beside the launcher."""
     transport: Transport = TRANSPORTS[0]

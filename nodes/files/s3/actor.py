@@ -40,7 +40,8 @@ class S3Actor(Actor):
     `keys`: a file with the access keys of clients. `key_table`: a secret with the text of such a file. `certificate`
     and `private_key`: files for TLS. Other computers are served only with keys and TLS. `expire_after`: the time
     without a new part after which a multipart upload is removed. `origins`: the web pages that may use the gateway.
-    `domains`: the gateway's host names besides `localhost`, for addresses such as `BUCKET.DOMAIN`.
+    `domains`: the gateway's host names besides `localhost`, for addresses such as `BUCKET.DOMAIN`. `all_users`:
+    without keys, also serve the other users of this computer.
     """
 
     files: Refs[OpenSession | Submit | Query | Renew | EndSession] = link(follow=True)
@@ -52,6 +53,7 @@ class S3Actor(Actor):
     key_table: Secret | None = None
     origins: str | tuple[str, ...] = ()
     domains: str | tuple[str, ...] = ()
+    all_users: bool = False
 
     needs_own_process: ClassVar[bool] = True
     secret_files: ClassVar[tuple[str, ...]] = ("keys", "certificate", "private_key")

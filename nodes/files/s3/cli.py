@@ -39,6 +39,7 @@ def s3(
     domain: Annotated[
         list[str] | None, typer.Option(metavar="NAME", help="Serve BUCKET.NAME as that bucket; may be repeated.")
     ] = None,
+    all_users: Annotated[bool, typer.Option("--all-users", help="Without keys, also serve other users.")] = False,
     topology: TopologyOption = None,
     folder: DirOption = None,
 ) -> None:
@@ -65,6 +66,7 @@ def s3(
         key_table=Secret(piped[keys]) if keys in piped else None,
         origins=tuple(origin or ()),
         domains=tuple(domain or ()),
+        all_users=all_users,
     )
     gateway = new_gateway(settings, Path(), log)
     home, _ = find_running(topology, folder)

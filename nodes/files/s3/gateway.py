@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from zactor.errors import Failure, Refused, UserError
+from zactor.live.own_users import Gate, OwnUsers, no_gate
 from zactor.servers.http import server as http_server
 from zactor.servers.http.access import cannot_listen, renewing, url_of
 from zactor.servers.http.exchange import HttpExchange
@@ -47,6 +48,8 @@ EVENTS_MAX = 20
 Listening = Callable[[str, int], AbstractAsyncContextManager[socket.socket]]
 """A function that gets a host and a port, and provides a listening socket for an `async with` block."""
 
+_WAYS = "give the gateway `keys`, or the setting `all_users: true` (the flags --keys and --all-users)"
+
 _FAULT_CODES: dict[FaultKind, str] = {
     "not_http": "InvalidRequest",
     "head_too_large": "RequestHeaderSectionTooLarge",
@@ -54,6 +57,7 @@ _FAULT_CODES: dict[FaultKind, str] = {
     "unknown_coding": "NotImplemented",
     "version": "InvalidRequest",
     "busy": "SlowDown",
+    "other_user": "AccessDenied",
     "incomplete_body": "IncompleteBody",
     "timeout": "RequestTimeout",
 }
@@ -103,7 +107,9 @@ class S3Gateway:
                 group.create_task(self._reload_files())
                 group.create_task(self._expire_uploads())
                 tls = None if self._tls is None else renewing(self._tls)
-                await S3HttpServer(self._answer, tls, self._log).run_at(listener)
+                is_shared = self._settings.has_keys or self._settings.all_users
+                gate = no_gate if is_shared else OwnUsers(_WAYS, self._log).refusal
+                await S3HttpServer(self._answer, tls, self._log, gate).run_at(listener)
 
     def fail(self, times: int, call: str, code: str) -> None:
         """Answer the next `times` requests of `call`, or of any call for "", with the error `code`.
@@ -269,9 +275,13 @@ class S3HttpServer(http_server.HttpServer):
     """An HTTP server for an ASGI application, which answers malformed requests with an XML error document of S3."""
 
     def __init__(
-        self, application: Callable[..., Any], tls: ssl.SSLContext | None, log: Log = http_server.no_log
+        self,
+        application: Callable[..., Any],
+        tls: ssl.SSLContext | None,
+        log: Log = http_server.no_log,
+        gate: Gate = no_gate,
     ) -> None:
-        super().__init__(application, tls, _fault_answer, log)
+        super().__init__(application, tls, _fault_answer, log, http_server.ServerOptions(gate=gate))
 
 
 def _fault_answer(fault: HttpFault) -> tuple[int, str, bytes]:

@@ -34,6 +34,7 @@ class S3Settings(msgspec.Struct, frozen=True):
     key_table: Secret | None = None
     origins: str | tuple[str, ...] = ()
     domains: str | tuple[str, ...] = ()
+    all_users: bool = False
 
     @property
     def has_keys(self) -> bool:

@@ -72,6 +72,7 @@ async def serve_application(
             open_websocket=open_websocket,
             root_path=proxy.root_path,
             on_full=server.on_full,
+            gate=server.admission.gate(),
         )
         async with equipped_lifespan(application, server.state, client):
             watching = asyncio.create_task(_watch_loop())
@@ -179,7 +180,7 @@ class AppServer:
         self._application = application
         self._client = client
         self._report = report
-        self._admission = admission = WebAdmission(settings, client, follows_topology=False)
+        self.admission = admission = WebAdmission(settings, client, follows_topology=False)
         # without tokens, CORS is the app's job
         self._cors = AppCors(admission.origins if admission.needs_token else AllowedOrigins(()))
         self._refusals = RefusalLog()
@@ -223,11 +224,11 @@ class AppServer:
         connection: HttpConnection = scope["state"]["connection"]
         cycle = connection.running
         try:
-            if self._admission.needs_token and is_preflight(scope["method"], headers):
+            if self.admission.needs_token and is_preflight(scope["method"], headers):
                 with contextlib.suppress(HttpFault):  # the caller has left
                     await HttpExchange(scope, receive, send).answer(204, self._cors.preflight(headers), b"")
                 return
-            key = self._admission.admit(scope["method"], headers)
+            key = self.admission.admit(scope["method"], headers)
             self._refuse_reader(key)
         except GatewayError as error:
             self._note_refusal(error, scope)
@@ -259,7 +260,7 @@ class AppServer:
     async def _serve_websocket(self, scope: Any, receive: Any, send: Any) -> None:
         connection: WebSocketConnection = scope["state"]["connection"]
         try:
-            key = self._admission.admit_websocket(dict(scope["headers"]), token_in(query_of(scope)))
+            key = self.admission.admit_websocket(dict(scope["headers"]), token_in(query_of(scope)))
             self._refuse_reader(key)
         except GatewayError as error:
             self._note_refusal(error, scope)
@@ -280,7 +281,7 @@ class AppServer:
 
     def _refuse_reader(self, key: str) -> None:
         """Raise `GatewayError` for a token with the right `read`: an app may ask any node, and so change anything."""
-        rights = self._admission.rights_of(key)
+        rights = self.admission.rights_of(key)
         if rights is not None and rights.may_read:
             because = (
                 f"the token {rights.name} is read-only, and read-only tokens cannot call an ASGI app, since the app "
@@ -289,7 +290,7 @@ class AppServer:
             raise GatewayError(403, "Forbidden", f"{because}; use a token that is not read-only")
 
     def _begin(self, scope: Any, call: _Call) -> None:
-        scope["state"] = self.state | {"zactor_rights": self._admission.rights_of(call.key) if call.key else None}
+        scope["state"] = self.state | {"zactor_rights": self.admission.rights_of(call.key) if call.key else None}
         self._calls[asyncio.current_task()] = call
 
     def _note_refusal(self, error: GatewayError, scope: Any) -> None:
@@ -307,7 +308,7 @@ class AppServer:
     def _end_revoked(self) -> None:
         for call in self._calls.values():
             try:
-                self._admission.rights_of(call.key)
+                self.admission.rights_of(call.key)
             except GatewayError as error:
                 _end(call, error)
 

@@ -1,4 +1,4 @@
-"""Admission to an HTTP gateway. It serves the holders of tokens or, without tokens, any program of this computer.
+"""Admission to an HTTP gateway. It serves the holders of tokens or, without tokens, any program of its own user.
 
 A browser is such a program, and sends the requests of foreign pages. So without tokens two rules apply. `Host` must be
 a name of loopback, against DNS rebinding. And the page must be the gateway's own, or be in the setting `origins`.
@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from typing import Any, TypeAlias
 from urllib.parse import parse_qs
 
+from zactor.live.own_users import Gate, OwnUsers, no_gate
+from zactor.servers import sidecar
 from zactor.servers.http.tokens import hash_of_token, is_token
 from zactor.servers.sidecar import GatewayClient, Rights
 from zactor.units import is_loopback
@@ -25,6 +27,7 @@ Query: TypeAlias = dict[str, list[str]]
 KEEP_S = 600
 """Seconds for which a browser may cache the answer to a preflight."""
 
+_WAYS = "give the gateway `tokens: true` and the caller a token (zactor key new NAME --token), or set `tokens: false`"
 
 _OTHER_SITES = (b"cross-site", b"same-site")
 
@@ -69,6 +72,14 @@ class WebAdmission:
         if follows_topology and settings.tokens is None:
             client.on_book(self._note_tokens)
             self._note_tokens()
+        self._serves_all = settings.tokens is False
+
+    def gate(self) -> Gate:
+        """Return the gate that keeps other users of this computer out, as long as no token is needed."""
+        if self.needs_token or self._serves_all:
+            return no_gate
+        own_users = OwnUsers(_WAYS, sidecar.log)
+        return lambda connection: "" if self.needs_token else own_users.refusal(connection)
 
     def _note_tokens(self) -> None:
         self.needs_token |= any(map(is_token, self._client.book.programs))  # revoking the last token opens nothing

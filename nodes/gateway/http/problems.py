@@ -20,6 +20,7 @@ _encode = msgspec.json.Encoder().encode
 _PHRASES = {each.value: each.phrase for each in HTTPStatus}
 _FAULT_NAMES = {
     400: "BadRequest",
+    403: "Forbidden",
     408: "RequestTimeout",
     414: "UriTooLong",
     431: "HeadTooLarge",

@@ -77,7 +77,11 @@ class WebGateway:
         keeping = asyncio.create_task(self._keep_open())
         self._watch_linked()
         options = ServerOptions(
-            has_many_clients=True, shortcut=self._shortcut.offer, group_of=_message_in, on_full=self._on_full
+            has_many_clients=True,
+            shortcut=self._shortcut.offer,
+            group_of=_message_in,
+            on_full=self._on_full,
+            gate=self._admission.gate(),
         )
         try:
             await serve_at(self._settings, self._answer, ready, self._end_requests, options)

@@ -23,7 +23,7 @@ class ZeroMQGateway(GatewayActor):
 
     `timeout` is how long the gateway waits for an answer, and for each item of a stream. `keys` says whether callers
     need CURVE and a key. By default they do if `listen` is not on loopback, or if a client key was ever made for the
-    topology.
+    topology. Without keys, only your own user and root are served, and with `keys: false` all users of this computer.
     """
 
     listen: str = LISTEN

@@ -14,6 +14,7 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
+from zactor.live.own_users import OwnUsers, no_gate
 from zactor.message import Opaque
 from zactor.servers import sidecar
 from zactor.servers.http.access import cannot_listen
@@ -40,6 +41,8 @@ CHECKED_BYTES_MAX = 32 << 20
 
 EVENTS_MAX = 10
 """So many refused connections are logged one by one. After that, one is logged each time the count doubles."""
+
+_WAYS = "give the caller a key (zactor key new NAME), or the gateway the setting `keys: false`"
 
 
 class _Work:
@@ -130,8 +133,12 @@ class ZeroMQServer:
                     "client key",
                 )
             )
-            refused = self._on_refused
-            router = RouterServer(listener, secret, refused) if secret else PlainRouterServer(listener, refused)
+            router: RouterServer | PlainRouterServer
+            if secret:
+                router = RouterServer(listener, secret, self._on_refused)
+            else:
+                gate = no_gate if self._keys is False else OwnUsers(_WAYS, sidecar.log).refusal
+                router = PlainRouterServer(listener, self._on_refused, gate)
             self._router = router
             # A router reads again after a reply, with the context variables, and so the trace, of the reply's request.
             run: Callable[..., None] = self._variables.copy().run

@@ -23,6 +23,7 @@ from zactor.cli.common import (
     STANDARD,
     DirOption,
     OutputOption,
+    PublicMetricsOption,
     RunOption,
     SetOption,
     SinceOption,
@@ -353,6 +354,7 @@ def systemd(
         int | None,
         typer.Option(metavar="PORT", min=1, max=65535, help="Serve metrics and health probes on 127.0.0.1:PORT."),
     ] = None,
+    is_public: PublicMetricsOption = False,
     set_: SetOption = None,
     folder: DirOption = None,
     save_to: SaveToOption = None,
@@ -390,7 +392,8 @@ def systemd(
     _refuse(found)
     name = units.name_of(topology)
     place = (home.folder if output is None else output).absolute() / units.environment_of(topology)
-    text = service.unit([] if metrics is None else [f"--metrics={metrics}"], place, start_s)
+    flags = [] if metrics is None else [f"--metrics={metrics}"]
+    text = service.unit([*flags, "--metrics-all-users"] if is_public else flags, place, start_s)
     secret = {place.name: service.environment_file()} if service.variables else {}
     if output is None:
         if secret:

@@ -25,6 +25,7 @@ from zactor.cli.common import (
     HttpOption,
     JsonOption,
     OutputOption,
+    PublicMetricsOption,
     RecordOption,
     SetOption,
     StopTimeoutOption,
@@ -115,6 +116,7 @@ def up(
             "--metrics", metavar="PORT", min=1, max=65535, help="Serve counters for Prometheus on 127.0.0.1:PORT."
         ),
     ] = None,
+    is_public: PublicMetricsOption = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be done.")] = False,
     take: Annotated[
         bool, typer.Option("--take", help="Take over the processes on the hosts from another launcher.")
@@ -211,7 +213,9 @@ def up(
     _check_libraries(wanted.topology, is_inline=inline, is_watched=watch)
     for with_one_code in wanted.by_code():
         check_file_on_hosts(with_one_code)
-    wanted.topology = msgspec.structs.replace(recorded(wanted.topology, record), metrics=metrics)
+    wanted.topology = msgspec.structs.replace(
+        recorded(wanted.topology, record), metrics=metrics, has_public_metrics=is_public
+    )
     wanted.discarded = consent.discard
     home = kept_in if kept_in is not None and wanted.is_kept else home_for(wanted.topology, folder)
     home.check_not_removed()

@@ -23,6 +23,7 @@ import httptools
 import msgspec
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
+from zactor.live.own_users import Gate, no_gate
 from zactor.servers.http.readers import HttpReaders, TcpWire
 from zactor.servers.http.rules import (
     CR_TWICE,
@@ -85,7 +86,9 @@ class ConnectionTables:
         wording: Wording,
         shortcut: Shortcut | None,
         open_websocket: WebSocketOpener | None,
+        gate: Gate = no_gate,
     ) -> None:
+        self.gate = gate
         self.connections_max = connections_max
         self.readers = readers
         self.wording = wording
@@ -175,7 +178,9 @@ class HttpConnection(HttpToolsProtocol):
         self._plain_bytes = 0  # since the last sign of progress: a head, or some of a body
         self._is_offer = False  # the head that was just read offers another protocol
         self._short_body: bytes | None = None  # the body so far, while neither shortcut nor application has the request
-        if len(self.connections) - len(self.tables.lingering) > self.tables.connections_max:
+        if because := self.tables.gate(transport.get_extra_info("socket")):
+            self._refuse(HttpFault("other_user", because))
+        elif len(self.connections) - len(self.tables.lingering) > self.tables.connections_max:
             fault = busy(f"this server has reached its limit of connections, {self.tables.connections_max}")
             while not self.tables.end_oldest_idle(fault, self.loop.time()):  # at the latest, this connection ends
                 pass
@@ -274,7 +279,7 @@ class HttpConnection(HttpToolsProtocol):
     def _refuse(self, fault: HttpFault) -> None:
         status, content_type, body = self.tables.wording(fault)
         is_unused = self.running is None and not self._is_in_head and fault.kind == "timeout"  # browsers connect ahead
-        if not (self._is_ending or is_unused):
+        if not (self._is_ending or is_unused or fault.kind == "other_user"):  # the gate logs each user once
             self.tables.refusals[status, str(fault)] += 1
         lines = b"content-type: %b\r\n" % content_type.encode()
         if status == 503:

@@ -35,7 +35,15 @@ STATUS_LINE |= {each.value: b"HTTP/1.1 %d %b\r\n" % (each.value, each.phrase.enc
 HeaderPairs: TypeAlias = list[tuple[bytes, bytes]]
 
 FaultKind = Literal[
-    "not_http", "head_too_large", "address_too_long", "incomplete_body", "timeout", "unknown_coding", "version", "busy"
+    "not_http",
+    "head_too_large",
+    "address_too_long",
+    "incomplete_body",
+    "timeout",
+    "unknown_coding",
+    "version",
+    "busy",
+    "other_user",
 ]
 
 FAULT_STATUS: dict[FaultKind, int] = {
@@ -47,6 +55,7 @@ FAULT_STATUS: dict[FaultKind, int] = {
     "unknown_coding": 501,
     "version": 505,
     "busy": 503,
+    "other_user": 403,
 }
 
 # RFC 3986 3.2.2 and 3.2.3. An empty host is valid: a client sends it for an address without a host.

@@ -27,6 +27,7 @@ import msgspec
 import uvicorn
 
 from zactor.live.listeners import BACKLOG
+from zactor.live.own_users import Gate, no_gate
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.servers.http.connection import SMALL_READS, ConnectionTables, HttpConnection, Shortcut, WebSocketOpener
 from zactor.servers.http.readers import Fullness, HttpReaders, Log, TcpWire, first_segment
@@ -60,6 +61,7 @@ class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):
     shortcut: Shortcut | None = None
     open_websocket: WebSocketOpener | None = None
     root_path: str = ""
+    gate: Gate = no_gate
     group_of: Callable[[bytes], bytes] = first_segment
     on_full: Callable[[Fullness], None] = lambda _fullness: None
     """`HttpReaders` describes this function and `group_of`."""
@@ -105,7 +107,9 @@ class HttpServer(uvicorn.Server):
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         connections_max = min(max(files // 4, files - FILES_SPARE), CONNECTIONS_MAX)
         readers = HttpReaders(SILENT_S, options.group_of, options.on_full, log)
-        self._tables = ConnectionTables(connections_max, readers, wording, options.shortcut, options.open_websocket)
+        self._tables = ConnectionTables(
+            connections_max, readers, wording, options.shortcut, options.open_websocket, options.gate
+        )
         self._ticked_s = 0.0
         self._runs_own_app = options.runs_own_app
         self._log = log
