@@ -79,7 +79,7 @@ def plant(actor, place, number):
 
 
 async def plant_hang(actor, place, number):
-    """An ask ends its handler at the deadline, so only a hang in each of them can be told from a fault."""
+    """An ask may end its handler at the deadline, so only a hang in each of them can be told from a fault."""
     if (place, "hang") == (PLACE, BUG) and (number % 5 == 3 or place == "asked"):
         while True:
             await actor.sleep(0.5)
@@ -289,7 +289,7 @@ class Planted(NamedTuple):
             )
             return f"actor.tell({target}, {message})", [message.partition("(")[0]]
         if self.place == "asked":  # "try again" is the front's refusal, by which a test fails
-            return "pass", ["no fetch was answered", "try again"]
+            return "pass", ["no fetch was answered", "plant_hang()", "try again"]
         return "pass", ["plant_hang()", "try again"]
 
     def write(self, folder: Path) -> Path:

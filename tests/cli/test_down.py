@@ -87,10 +87,11 @@ def test_the_state_of_a_launcher_that_does_not_end_stays(running: Running) -> No
     ("name", "value", "code"),
     [
         (STOPPED_FILE, RequestOutcome(cut_short={"a": "it was killed, since it did not stop in time"}), FAILED),
-        (STOPPED_FILE, RequestOutcome(cut_short={"a": "unfinished: 4 messages were left"}), OK),
+        (STOPPED_FILE, RequestOutcome(cut_short={"a": "unfinished: 4 messages were left"}), FAILED),
+        (STOPPED_FILE, RequestOutcome(cut_short={"a": "postponed: the step pay was cut off"}), OK),
         ("book.json", {"away": {"b": "no route"}}, FAILED),
     ],
-    ids=["killed", "unfinished", "away"],
+    ids=["killed", "unfinished", "postponed", "away"],
 )
 def test_down_fails_if_a_node_was_killed_or_a_host_was_not_reached(running: Running, name, value, code) -> None:
     running.write(name, value)

@@ -26,16 +26,16 @@ nodes:
   http:
     kind: gateway.http
     links: {nodes: greeter}
-    settings: {listen: "127.0.0.1:%(http)d", expose: [Greet]%(tokens)s}
+    settings: {listen: "127.0.0.1:%(http)d", expose: [greeter.Greet]%(tokens)s}
   asgi: {kind: gateway.asgi, settings: {listen: "127.0.0.1:%(asgi)d", app: "./web.py:app"%(tokens)s}}
   zeromq:
     kind: gateway.zeromq
     links: {nodes: greeter}
-    settings: {listen: "127.0.0.1:%(zeromq)d", expose: [Greet]%(keys)s}
+    settings: {listen: "127.0.0.1:%(zeromq)d", expose: [greeter.Greet]%(keys)s}
   pool: {kind: balancer.broker, settings: {listen: "tcp://127.0.0.1:%(pool)d"%(keys)s}}
   door: {kind: pubsub.door, settings: {sub: "tcp://127.0.0.1:%(door)d", message: "nodes.hello:Greet"%(all)s}}
-  chunks: {kind: files.chunkserver}
-  metadata: {kind: files.metaserver, links: {chunkservers: chunks}, settings: {copies: 1}}
+  chunks: {kind: files.server, replicas: 2}
+  metadata: {kind: files.metadata, links: {servers: chunks}}
   s3: {kind: files.s3, links: {files: metadata}, settings: {listen: "127.0.0.1:%(s3)d"%(all)s}}
 """
 

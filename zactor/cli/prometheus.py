@@ -19,10 +19,10 @@ from zactor.cli.client import TopologyClient
 from zactor.cli.common import say
 from zactor.clients.node_states import NodeRow, ProcessAnswer, reports_in, states
 from zactor.errors import UserError, ZactorError
+from zactor.home import client_keys
 from zactor.home.folders import Home
 from zactor.kernel.formats.reports import ActorReport, HistogramReport, LimitCounts, ProcessInspection
 from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
-from zactor.home import client_keys
 from zactor.launchers.backup.archive import save_age_s
 from zactor.live import http as status
 from zactor.live.own_users import OwnUsers, no_gate

@@ -17,7 +17,7 @@ ENVELOPES = pytest.mark.parametrize("envelope", [(), (b"",)], ids=["DEALER", "RE
 def port(monkeypatch):
     """Let the port of a `Door` listen, and receive nothing."""
 
-    async def listen(self, address):
+    async def listen(self, address, all_users=False):
         return address
 
     monkeypatch.setattr(Said, "listen", listen, raising=False)
