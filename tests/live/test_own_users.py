@@ -10,8 +10,8 @@ import zmq
 
 from tests.live.running import PATIENCE_S, Launched, eventually, private_runtime, zactor
 from tests.support.ports import free_port
-from zactor.live import own_users
 from zactor.live.net import zmtp
+from zactor.system import own_users
 from zactor.system.owners import names_owners, owner_of_peer
 
 NOBODY = 65534

@@ -25,8 +25,8 @@ from zactor.kernel.formats.reports import ActorReport, HistogramReport, LimitCou
 from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
 from zactor.launchers.backup.archive import save_age_s
 from zactor.live import http as status
-from zactor.live.own_users import OwnUsers, no_gate
 from zactor.servers.http.tokens import hash_of_token
+from zactor.system.own_users import Gate, OwnUsers, no_gate
 from zactor.topology.model import Topology
 
 LOOPBACK = "127.0.0.1"
@@ -287,9 +287,8 @@ async def while_serving(topology: Topology, home: Home, work: Callable[[], Corou
     if topology.metrics is None:
         return await work()
     answer = answering(home)
-    if topology.has_public_metrics:
-        gate = no_gate
-    else:
+    gate: Gate = no_gate
+    if not topology.has_public_metrics:
         answer = _with_tokens(home, answer)
         gate = OwnUsers(_WAYS, lambda _level, _event, fields: say(f"--metrics: {fields['because']}")).refusal
     async with status.serving(bound(topology.metrics), answer, gate):

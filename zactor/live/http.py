@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from http import HTTPStatus
 
-from zactor.live.own_users import Gate, no_gate
+from zactor.system.own_users import Gate, no_gate
 
 HEALTH = "/health"
 READY = "/ready"

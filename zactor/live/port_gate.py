@@ -17,7 +17,8 @@ from typing import Any
 import zmq
 
 from zactor.live.net.curve import HANDLER
-from zactor.live.own_users import Gate
+from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare
+from zactor.system.own_users import Gate
 
 
 class PortGate:
@@ -59,7 +60,7 @@ class PortGate:
                 if not awaited:
                     self._socket.send_multipart(answer)
             self._waiting = [(answer, awaited) for answer, awaited in self._waiting if awaited]
-            if not self._socket.get(zmq.EVENTS) & zmq.POLLIN:
+            if not Bare.get(self._socket, EVENTS) & POLLIN:
                 return
             asker, _, version, request, *_ = self._socket.recv_multipart()
             self._drain()  # the event of this request's connection is there already

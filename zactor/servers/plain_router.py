@@ -14,7 +14,6 @@ from collections.abc import Callable, Mapping
 from zactor.kernel.connections.rights import Rights
 from zactor.live.net import zmtp
 from zactor.live.net.openfiles import raise_limit
-from zactor.live.own_users import Gate, no_gate
 from zactor.servers.replies import WaitingReplies
 from zactor.servers.router import (
     BACKLOG_BYTES_MAX,
@@ -29,6 +28,7 @@ from zactor.servers.router import (
     UNREAD_BYTES_MAX,
     RouterClient,
 )
+from zactor.system.own_users import Gate, no_gate
 from zactor.system.sockets import QUIET, keep_alive
 
 READ_BYTES = 16 << 10

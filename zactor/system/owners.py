@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import socket
 import struct
+import sys
 from functools import cache
 
 from zactor.system.probes import PATIENCE_S
 from zactor.system.sockets import knows_peers
-from zactor.system.support import IS_LINUX
 
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
@@ -27,7 +27,7 @@ _CREDENTIALS = struct.Struct("=iII")  # ucred: process, user, group
 
 def owner_of_peer(connection: socket.socket) -> int | None:
     """Return the user of a connection's other end. None if that end is closed or elsewhere, or the system is silent."""
-    if not IS_LINUX:
+    if sys.platform != "linux":
         return None
     try:
         if connection.family != socket.AF_UNIX:
@@ -41,6 +41,7 @@ def owner_of_peer(connection: socket.socket) -> int | None:
 
 
 def _owner(family: int, source: tuple[str, int], target: tuple[str, int]) -> int | None:
+    assert sys.platform == "linux"
     hosts = (socket.inet_pton(family, each[0]) for each in (source, target))
     query = _QUERY.pack(family, socket.IPPROTO_TCP, _ALL_STATES) + _ENDS.pack(source[1], target[1], *hosts, _NO_COOKIE)
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:

@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any
 
 from zactor.errors import Failure, Refused, UserError
-from zactor.live.own_users import Gate, OwnUsers, no_gate
 from zactor.servers.http import server as http_server
 from zactor.servers.http.access import cannot_listen, renewing, url_of
 from zactor.servers.http.exchange import HttpExchange
@@ -26,6 +25,7 @@ from zactor.servers.http.readers import Log
 from zactor.servers.http.rules import FaultKind, HttpFault
 from zactor.servers.request_spans import begin_http, end_http
 from zactor.servers.sidecar import NO_ANSWER
+from zactor.system.own_users import Gate, OwnUsers, no_gate
 
 from ..clients.client import FilesClient
 from . import checksums, multipart, objects, signature

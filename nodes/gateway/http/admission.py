@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from typing import Any, TypeAlias
 from urllib.parse import parse_qs
 
-from zactor.live.own_users import Gate, OwnUsers, no_gate
 from zactor.servers import sidecar
 from zactor.servers.http.tokens import hash_of_token, is_token
 from zactor.servers.sidecar import GatewayClient, Rights
+from zactor.system.own_users import Gate, OwnUsers, no_gate
 from zactor.units import is_loopback
 from zactor.values.text import text_of
 

@@ -14,7 +14,6 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
-from zactor.live.own_users import OwnUsers, no_gate
 from zactor.message import Opaque
 from zactor.servers import sidecar
 from zactor.servers.http.access import cannot_listen
@@ -24,6 +23,7 @@ from zactor.servers.request_spans import begin_zeromq, end_zeromq
 from zactor.servers.router import BACKLOG_BYTES_MAX, RouterClient, RouterServer, new_secret
 from zactor.servers.running import Ready, finish_s
 from zactor.servers.sidecar import Rights
+from zactor.system.own_users import OwnUsers, no_gate
 from zactor.tracing.current import make_current
 
 from ..bodies import malformed

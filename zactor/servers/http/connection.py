@@ -23,7 +23,6 @@ import httptools
 import msgspec
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from zactor.live.own_users import Gate, no_gate
 from zactor.servers.http.readers import HttpReaders, TcpWire
 from zactor.servers.http.rules import (
     CR_TWICE,
@@ -38,6 +37,7 @@ from zactor.servers.http.rules import (
     in_origin_form,
     long_head,
 )
+from zactor.system.own_users import Gate, no_gate
 
 UNFINISHED_MAX = 1024
 """The most connections in the middle of a head or a handshake. Beyond it the oldest ends: 32 MiB of heads at most."""

@@ -27,11 +27,11 @@ import msgspec
 import uvicorn
 
 from zactor.live.listeners import BACKLOG
-from zactor.live.own_users import Gate, no_gate
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.servers.http.connection import SMALL_READS, ConnectionTables, HttpConnection, Shortcut, WebSocketOpener
 from zactor.servers.http.readers import Fullness, HttpReaders, Log, TcpWire, first_segment
 from zactor.servers.http.rules import DRAIN_S, HEAD_S, SILENT_S, HttpFault, Wording, busy, in_plain_text
+from zactor.system.own_users import Gate, no_gate
 
 ACCEPTS_AT_ONCE = 64
 CONNECTIONS_MAX = 16_384
