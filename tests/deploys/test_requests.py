@@ -21,7 +21,7 @@ from zactor.cli.deploys.starting import UpFlags, prepare_launch
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, Late, LockFile
-from zactor.kernel.actors.stopping import UNFINISHED
+from zactor.kernel.actors.stopping import POSTPONED, UNFINISHED
 from zactor.launchers.changes import NodeChange
 from zactor.launchers.control import Apply, Nodes, UseCode
 from zactor.launchers.process_state import RequestOutcome
@@ -229,21 +229,15 @@ def test_each_state_that_goes_on_is_checked_unless_it_is_given_up(commands, sign
 
 
 WHOLE = {"up --code", "restart --changed"}
-REFUSING = {
-    "cannot be imported": {*WHOLE, "restart"},
-    "no handler": {*WHOLE, "restart", "up"},
-    "parks": {*WHOLE, "up"},
-    "misfit": WHOLE,
-    "side by side": WHOLE,
-    "imported.py:1: SyntaxError": WHOLE,
-    "late.py:1: SyntaxError": WHOLE,
-    "no longer exists": {"up --code"},
-}
+FAULTS = [
+    "cannot be imported", "no handler", "misfit", "side by side", "imported.py:1: SyntaxError",
+    "late.py:1: SyntaxError", "no longer exists",
+]  # fmt: skip
 
 
 @pytest.mark.parametrize("command", ["up --code", "restart --changed", "up", "restart", "start"])
-@pytest.mark.parametrize("fault", REFUSING)
-def test_each_command_refuses_or_names_each_fault_of_the_code(commands, monkeypatch, capsys, fault, command) -> None:
+@pytest.mark.parametrize("fault", FAULTS)
+def test_each_command_refuses_each_fault_of_the_code(commands, monkeypatch, fault, command) -> None:
     def refuse(*_given: Any) -> None:
         raise UserError(fault)
 
@@ -258,8 +252,8 @@ def test_each_command_refuses_or_names_each_fault_of_the_code(commands, monkeypa
         commands.new = dict.fromkeys(A, SENDS)
     elif fault == "side by side":
         commands.new = dict.fromkeys(A, replace(SENDS, handles=("M",)))
-    elif fault in ("misfit", "parks"):
-        verdict = LayoutVerdict([fault], [], [fault] * (fault == "parks"))
+    elif fault == "misfit":
+        verdict = LayoutVerdict([fault])
         monkeypatch.setattr(code_check, "compare_layouts", lambda *_given: verdict)
     elif "SyntaxError" in fault:
         files[fault.partition(":")[0]] = b"("
@@ -277,18 +271,13 @@ def test_each_command_refuses_or_names_each_fault_of_the_code(commands, monkeypa
             change(wanted, commands.home, LOCK, 0, FLAGS._replace(is_whole=command in WHOLE))
         elif command == "start":
             commands.survey.stopped.update(A)
-            with pytest.raises(typer.Exit):
-                lifecycle.start(["a"])
+            lifecycle.start(["a"])
         else:
             commands.restart(*["a"] * (command == "restart"))
 
-    if command in REFUSING[fault]:
-        with pytest.raises(Refused, match=f"nothing was changed: .*{fault}"):
-            call()
-        assert (commands.steps, commands.outcomes()) == ([], ["done"])
-    else:
+    with pytest.raises(Refused, match=f"nothing was changed: .*{fault}"):
         call()
-        assert (commands.steps, fault in capsys.readouterr().err) == ([A], True)
+    assert (commands.steps, commands.outcomes()) == ([], ["done"])
 
 
 @pytest.mark.parametrize("command", ["up --code", "restart --changed", "restart"])
@@ -328,7 +317,8 @@ def test_a_deploy_that_gives_up_state_is_one_request_with_that_consent(commands:
     ("outcome", "code", "steps", "end"),
     [
         (RequestOutcome(cut_short={"b/0": "killed"}), FAILED, [B, A], "done"),
-        (RequestOutcome(cut_short={"b/0": f"{UNFINISHED} work"}), OK, [B, A], "done"),
+        (RequestOutcome(cut_short={"b/0": f"{UNFINISHED} work"}), FAILED, [B, A], "done"),
+        (RequestOutcome(cut_short={"b/0": f"{POSTPONED} a step"}), OK, [B, A], "done"),
         (RequestOutcome(failed={"b/0": "no"}, late=True), DEADLINE, [B], "failed"),
         (RequestOutcome(failed={"b/1": "no"}, cut_short={"b/0": "killed"}), FAILED, [B], "failed"),
     ],
@@ -503,6 +493,19 @@ def test_a_shared_process_gets_new_code_only_if_it_ends_or_has_no_changed_file(r
     restart, _ = partial.for_nodes(running, "new", {"a"}, survey, is_restart=True, is_whole=False)
 
     assert [(each.processes[0].code, bool(each.processes[0].reload)) for each in (up, restart)] == [(code, False)] * 2
+
+
+@pytest.mark.parametrize("stopped", [set(), {"a"}], ids=["restart", "start"])
+def test_a_node_does_not_start_in_a_process_that_keeps_outdated_code(monkeypatch, stopped) -> None:
+    topology = built(node("a"), node("b"))
+    first, second = topology.processes
+    shared = topology.with_processes([replace(first, instances=(*first.instances, *second.instances))])
+    survey = CodeSurvey({first.name: {}}, {}, stopped)
+    monkeypatch.setattr(lifecycle, "changed_processes", lambda _survey, of: {each.name: [] for each in of.processes})
+
+    assert lifecycle.reloaded_among(shared, ["a", "b"], survey) == ["a", "b"]
+    with pytest.raises(Refused, match=r"nothing was changed: .* restart --changed"):
+        lifecycle.reloaded_among(shared, ["a"], survey)
 
 
 def test_the_start_of_a_node_that_runs_changes_no_code() -> None:

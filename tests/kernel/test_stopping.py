@@ -348,7 +348,7 @@ def test_a_parent_that_was_busy_at_the_stop_still_answers_its_child():
 
 @pytest.mark.parametrize(
     ("count", "cut", "reason"),
-    [(0, "", "down"), (0, "a step", "unfinished: a step"), (1, "a step", "unfinished: 1 message was left, and a step")],
+    [(0, "", "down"), (0, "a step", "postponed: a step"), (1, "a step", "unfinished: 1 message was left, and a step")],
 )
 def test_steps_that_begin_during_a_stop_are_stopped_and_named_in_its_reason(count, cut, reason):
     world = World(0.1, w=(Worker,))

@@ -18,7 +18,7 @@ from tests.launchers.virtual_runs import VirtualRun, built, node, virtual
 async def test_the_reason_of_a_kill_during_a_stop_is_the_true_one(tmp_path, killer, text):
     async with VirtualRun(tmp_path, built(node("shop"))) as story:
         process = story["shop"]
-        process.stop = lambda _because: None
+        process.stop = lambda _because, **_how: None
         process.kill = lambda: asyncio.get_running_loop().call_soon(process.on_exit, -signal.SIGKILL)
         stop = asyncio.ensure_future(story.run.stop_nodes(["shop"], "enough", 600))
         await asyncio.sleep(1)

@@ -184,7 +184,7 @@ async def test_each_node_that_stops_gives_its_process_the_whole_stop_timeout_aga
 
         await story.down()
 
-        assert (now_s(), list(story.run.killed)) == (pytest.approx(8 + 10 + 2.5), ["b"])
+        assert (now_s(), story.run.has_lost_work) == (pytest.approx(8 + 10 + 2.5), True)
 
 
 @virtual

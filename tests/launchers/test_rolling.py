@@ -73,16 +73,16 @@ async def test_a_turn_that_fails_leaves_the_later_processes_running(tmp_path: Pa
 @pytest.mark.parametrize("failing", [set(), {"s/2"}], ids=["all come back", "a later turn fails"])
 @virtual
 async def test_work_that_a_turn_left_undone_is_in_the_outcome(tmp_path: Path, how: str, failing: set[str]) -> None:
-    left = "unfinished: 4 messages were left"
+    left = "postponed: the step pay was cut off"
     async with VirtualRun(tmp_path, shards()) as story:
         story.engine.failing = failing
         tired = story["s/1"]
         stop = tired.stop
-        tired.stop = lambda because: (tired.on_report(life("s/1", "stopped", left)), stop(because))
+        tired.stop = lambda because, **_how: (tired.on_report(life("s/1", "stopped", left)), stop(because))
 
         outcome = await renewed(story, how)
 
-        assert (outcome.unfinished(), set(outcome.failed)) == ({"s/1": left}, failing)
+        assert (outcome.cut_short, set(outcome.failed)) == ({"s/1": left}, failing)
 
 
 @virtual

@@ -39,7 +39,7 @@ def test_a_process_is_told_when_the_nodes_that_link_to_it_have_stopped(tmp_path:
         sender.on_exit(0)
         await stop
 
-        assert story.run.killed == {}
+        assert not story.run.has_lost_work
         assert not (story.home.run_folder(story.run_id) / STOPPED_FILE).exists()
 
     asyncio.run(main())

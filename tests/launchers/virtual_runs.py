@@ -118,7 +118,7 @@ class Prompt(Engine):
         name = process.assignment.process
         stop = process.stop
         EVENTS.append(f"start {name}")
-        process.stop = lambda because: (EVENTS.append(f"stop {name}"), stop(because))
+        process.stop = lambda because, **_how: (EVENTS.append(f"stop {name}"), stop(because))
         steps = [process.bind] if name in self.hanging else [process.bind, process.ready]
         for step in [functools.partial(process.on_exit, 1)] if name in self.failing else steps:
             asyncio.get_running_loop().call_soon(step)

@@ -26,7 +26,7 @@ def test_a_stop_reports_its_progress_for_each_node_with_the_launchers_reason(tmp
 
     async def scenario(process: NodeProcess) -> None:
         process.use_book(Book(1, "run", {"a": "p", "b": "p"}, {"p": BookEntry(1, 1, None)}))
-        process.note_stop("a deploy")
+        process.note_stop("a deploy", is_patient=False)
         await process.stop(on_progress=lambda: progress.append(len(process.world.kernel.cells)))
 
     reports = reports_of(tmp_path, scenario, "a", "b")

@@ -32,6 +32,7 @@ DIGESTS = [
     (world.Iterate(len, (1,), {"key": 2}), 0x102A091C),
     (world.Listen("n", "tcp://127.0.0.1:1"), 0x8EE42964),
     (world.ListenAs("n", "tcp://127.0.0.1:1"), 0x5DC7A43A),
+    (world.ListenToAll("n", "tcp://127.0.0.1:1"), 0xE6162BAD),
     (world.ListenWithKeys("n", "tcp://127.0.0.1:1"), 0x551EBAA6),
     (world.Hear("n"), 0xB6E9052B),
     (world.Say("n", [[b"name", b"frame"]]), 0x61C3FC56),

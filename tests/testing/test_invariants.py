@@ -41,7 +41,7 @@ class Tank(Actor):
         await self.sleep(1.0)
         self.level += litres
 
-    @method
+    @method(shield=False)
     async def fill_if_cancelled(self, litres: int) -> None:
         try:
             await self.sleep(100.0)

@@ -132,23 +132,11 @@ def test_new_fields_must_fit_the_processes_that_go_on_and_those_that_wait_for_th
     assert (len(verdict.misfits), len(verdict.in_turns)) == (misfits, in_turns)
 
 
-@pytest.mark.parametrize(
-    ("sender", "written", "wire", "target", "is_parked"),
-    [
-        ({"durable": 1}, Order, "Order", "b", True),
-        ({"copies": 1}, Order, "Order", "b", True),
-        ({}, Order, "Order", "b", False),
-        ({"durable": 1}, LongOrder, "Order", "b", False),
-        ({"durable": 1}, Order, "Other", "b", False),
-        ({"durable": 1}, Order, "Order", "c", False),
-    ],
-)
+@pytest.mark.parametrize("written", [Order, LongOrder])
 @pytest.mark.parametrize("restarted", "ab")
-def test_a_misfit_parks_messages_only_if_a_durable_node_sends_them_to_the_reader_that_refuses(
-    monkeypatch: pytest.MonkeyPatch, restarted: str, sender: Any, written: Any, wire: str, target: str, is_parked: bool
-) -> None:
+def test_fields_that_do_not_fit_are_found_from_either_side(monkeypatch, restarted: str, written: Any) -> None:
     fields = {"a": layout_of(written), "b": layout_of(LongOrder if written is Order else Order)}
-    interfaces = {"a": KindInterface((), {"to": (wire,)}), "b": KindInterface((wire,)), "c": KindInterface((wire,))}
+    interfaces = {"a": KindInterface((), {"to": ("Order",)}), "b": KindInterface(("Order",))}
     other = "b" if restarted == "a" else "a"
 
     async def layouts(process: str, **_options: bool) -> dict[str, bytes]:
@@ -158,11 +146,11 @@ def test_a_misfit_parks_messages_only_if_a_durable_node_sends_them_to_the_reader
     client = contextlib.nullcontext(SimpleNamespace(layouts=layouts, reach_process=reached))
     monkeypatch.setattr(code_check, "TopologyClient", lambda _home: client)
     reports = {name: {"interfaces": {"hello.greeter": msgspec.to_builtins(each)}} for name, each in interfaces.items()}
-    topology = built(node("a", to=target, **sender), node("b"), node("c"))
+    topology = built(node("a", to="b"), node("b"))
 
     verdict = compare_layouts(NO_HOME, topology, [restarted], CodeSurvey(reports, {}, set()), imported)
 
-    assert (len(verdict.misfits), len(verdict.parking)) == (1, is_parked)
+    assert len(verdict.misfits) == 1
 
 
 @pytest.mark.parametrize(

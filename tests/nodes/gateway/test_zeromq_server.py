@@ -115,7 +115,7 @@ def serve(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Gateway]:
         ),
     )
     monkeypatch.setattr(server, "RouterServer", lambda _listener, secret, _refused: gateway.new_router(secret))
-    monkeypatch.setattr(server, "PlainRouterServer", lambda _listener, _refused: gateway.new_router(""))
+    monkeypatch.setattr(server, "PlainRouterServer", lambda *_given: gateway.new_router(""))
     monkeypatch.setattr(server, "finish_s", float)
 
     async def main(story: Story, keys: bool | None = None) -> Gateway:

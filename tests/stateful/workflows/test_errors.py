@@ -174,7 +174,7 @@ def test_a_large_error_of_pydantic_keeps_its_class():
 
 
 def test_the_text_of_an_error_has_no_secret(monkeypatch):
-    monkeypatch.setattr(masking, "_forms", ["hunter22"])
+    monkeypatch.setattr(masking.known, "forms", ["hunter22"])
     monkeypatch.setattr(Secret, "masked", masking.masked_text)
     error = ApiError("login failed")
     error.__cause__ = OSError("postgres://ada:hunter22@db")
@@ -195,7 +195,7 @@ def test_no_command_shows_the_secret_in_an_error(virtual, runs, monkeypatch):
 
     virtual.allow_failures((ValueError, OSError), "runs")
     virtual.allow_failures(ValueError, "other")
-    monkeypatch.setattr(masking, "_forms", ["hunter22"])
+    monkeypatch.setattr(masking.known, "forms", ["hunter22"])
     monkeypatch.setattr(Secret, "masked", masking.masked_text)
     virtual.add("other", Leaky)
     failures[:] = [OSError("postgres://ada:hunter22@db")] * 2

@@ -26,6 +26,8 @@ SLOWEST_OF_NAME_MAX = 3
 RISE_NS_MIN = 5_000_000
 """The medians of a healthy computer vary by less than this."""
 
+_RECEIVER = "go to "
+
 
 def traffic_lines(window: MessageWindow) -> Iterator[ProfileLine]:
     """Yield the busiest stream."""
@@ -42,11 +44,14 @@ def sample_of(messages: list[WindowMessage]) -> list[WindowMessage]:
 
 
 def typical_lines(window: MessageWindow, stream: MessageStream, targets: Sequence[str]) -> Iterator[ProfileLine]:
-    """Yield the receiver and the arguments that dominate a stream. `targets` is a sample of receivers."""
+    """Yield the receiver and the arguments that dominate a stream. `targets` is a sample of receivers.
+
+    An argument is named without its value, which may be a password.
+    """
     sample = sample_of(stream.now)
     if len(sample) < COUNT_MIN:
         return
-    columns = {"go to ": [] if stream.node in targets else list(targets)} | _arguments(window, sample)
+    columns = {_RECEIVER: [] if stream.node in targets else list(targets)} | _arguments(window, sample)
     before = _arguments(window, sample_of(stream.before))
     constants = [words for words, values in before.items() if len({*values, *columns.get(words, ())}) == 1]
     if len(constants) < len(before):  # else the very same message comes again and again, which is worth a line
@@ -54,9 +59,9 @@ def typical_lines(window: MessageWindow, stream: MessageStream, targets: Sequenc
     shares = {}
     for words, values in columns.items():
         counts = Counter(values)
-        for _, count in counts.most_common(1):
+        for value, count in counts.most_common(1):
             if count / len(values) > max(1 / 4, min(2 / 3, 3 / len(counts))):  # far more than its fair share
-                shares[words] = count / len(values)
+                shares[words + shortened(value, 30) if words == _RECEIVER else words] = count / len(values)
     if shares:
         text = f"{stream.name}: " + ", ".join(f"{share:.0%} {words}" for words, share in shares.items())
         yield ProfileLine("traffic", stream.node, text, max(shares.values()))
