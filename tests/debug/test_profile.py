@@ -83,7 +83,7 @@ def test_the_recordings_show_traffic_slow_requests_and_errors(run):
         r"^count at bank from front: \d+/s \(before \d+\)",
         r"^largest root: \d+ messages",
         r"^count: \d+% have the same shop$",
-        r"^buy\(number=\d\) at front took 20\d ms",
+        r"^buy at front took 20\d ms",
         r"^\d+% in a sleep at bank, in 2 x pay",
         r"^pay at bank: (\d+) of \1 \(before \d+\), AskTimeout; \1 done too late; 2 for one buy$",
         r"^buy at front: (\d+) of \1 \(before \d+\), Refused: not paid",

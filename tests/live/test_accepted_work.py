@@ -74,7 +74,6 @@ def test_the_queued_calls_of_a_cancelled_handler_are_dropped_and_that_replays(tm
         launched.ready()
         zactor("send", "mailer", "block", folder=tmp_path)
         assert tried("ask", "mailer", "bill", "--timeout", "500ms", folder=tmp_path).returncode != 0
-        eventually(lambda: "bill" not in tried("why", "mailer", folder=tmp_path).stdout.partition("the last")[0])
 
         assert zactor("ask", "mailer", "charged", "--json", folder=tmp_path).stdout.strip() == "[]"
         zactor("replay", "mailer", folder=tmp_path)

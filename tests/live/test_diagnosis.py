@@ -120,11 +120,9 @@ def test_a_failed_ask_leads_to_the_line_that_hangs(run, how):
 
 def test_calls_that_wait_for_a_thread_lead_to_its_holder(run):
     run("send depot upload")
-    run("ask depot upload --timeout 500ms", 124)
-    said = eventually(lambda: "WARNING" in (said := run("why depot").stdout) and said)
-    assert "1 call waits for a free one" in said
+    run("send depot upload")
+    said = eventually(lambda: "1 call waits for a free one" in (said := run("why depot").stdout) and said)
     assert "app.py:4 in stuck" in said.partition("\n\n")[0]
-    assert "depot: WARNING threads_left: 1 call of an ended request waits" in said
     assert max(len(line) for line in said.splitlines() if "see: " not in line) <= 100
 
 

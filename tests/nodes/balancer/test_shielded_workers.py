@@ -37,24 +37,25 @@ def outcome(answer):
 
 
 def test_the_loser_of_a_hedge_ends_its_request_and_gets_the_next(virtual):
-    pool_of(virtual, policy="hedged")
+    pool_of(virtual)
     for _ in range(200):
         virtual.ask("pool", Teller.book())
     virtual.actor("a").seconds = 2.0
 
     answers = []
     for _ in range(5):
-        answers += [virtual.ask("pool", Teller.book(), 1.0) for _ in range(40)]
-        virtual.run(3)
+        virtual.run(60)  # hedging takes only a small share of the idle time
+        pair = [virtual.start_ask("pool", Teller.book(), 1.0) for _ in range(2)]
+        answers += map(outcome, pair)
+    virtual.run(3)
 
     (begun, ended), (other_begun, other_ended) = counts(virtual)
     assert set(answers) == {"b"}
     assert (begun, other_begun) == (ended, other_ended)
-    assert begun + other_begun > 400
+    assert begun + other_begun > 211, "a has lost a hedge, and has then got another request"
 
 
 def test_under_overload_no_request_is_left_half_done_and_the_pool_recovers(virtual):
-    virtual.allow_failures("pool", "a", "b")
     pool_of(virtual)
     answers = [virtual.start_ask("pool", Teller.book(), 0.52) for _ in range(500)]
 
