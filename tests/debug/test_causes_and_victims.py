@@ -72,7 +72,7 @@ def test_the_holders_of_a_pool_of_threads_are_blamed_and_not_its_queue(has_own_t
 def test_the_calls_behind_an_actors_own_thread_are_no_further_finding():
     handlers = [in_threads("a thread", 1, is_asked=True), in_threads("a free thread", 19, is_asked=True)]
     (finding,) = diagnose(TopologyFacts({}, work={"a": ActorWork(handlers, has_own_threads=True)}))
-    assert "all threads of its pool are taken: 19 calls wait for a free one" in finding.evidence
+    assert "all threads of its pool are taken: 19 calls have waited for a free one" in finding.evidence
 
 
 def test_a_loop_in_the_background_is_no_trouble():

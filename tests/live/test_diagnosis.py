@@ -120,8 +120,8 @@ def test_a_failed_ask_leads_to_the_line_that_hangs(run, how):
 
 def test_calls_that_wait_for_a_thread_lead_to_its_holder(run):
     run("send depot upload")
-    run("send depot upload")
-    said = eventually(lambda: "1 call waits for a free one" in (said := run("why depot").stdout) and said)
+    run("ask depot upload --timeout 500ms", 124)
+    said = eventually(lambda: "1 call has waited for a free one" in (said := run("why depot").stdout) and said)
     assert "app.py:4 in stuck" in said.partition("\n\n")[0]
     assert max(len(line) for line in said.splitlines() if "see: " not in line) <= 100
 

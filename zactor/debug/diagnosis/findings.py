@@ -106,9 +106,10 @@ def stack_lines(stack: list[str]) -> list[str]:
 def handler_text(handler: OpenHandlers) -> str:
     """Say what a handler awaits, and since when it is open."""
     alike = f" (and {handler.count - 1} alike)" if handler.count > 1 else ""
+    if handler.is_left and handler.awaits == A_THREAD:
+        return f"a thread{alike} still runs after {span_text(handler.age_ns)}, though its handler has ended"
     if handler.is_left:
-        what = f"a thread{alike} still runs" if handler.awaits == A_THREAD else f"a call{alike} awaits {handler.awaits}"
-        return f"{what} after {span_text(handler.age_ns)}, though its handler has ended"
+        return f"a call was dropped {span_text(handler.age_ns)} ago, since no thread was free before its request ended"
     young = f", but only for the last {span_text(handler.waited_ns)}" if _has_waited_before(handler) else ""
     return f"{handler.message}{alike}, open for {span_text(handler.age_ns)}, awaits {handler.awaits}{young}"
 
@@ -286,7 +287,7 @@ def _hangs(facts: TopologyFacts) -> Iterator[TroubleFinding]:
                 continue
             evidence = stack_lines(handler.stack)
             if holds_up:
-                calls = counted(sum(each.count for each in queued), "call waits", "calls wait")
+                calls = counted(sum(each.count for each in queued), "call has waited", "calls have waited")
                 evidence.append(f"all threads of its pool are taken: {calls} for a free one")
             if handler.is_holding:
                 evidence.append(f"{actor} takes no other message meanwhile: {work.waiting} waiting")

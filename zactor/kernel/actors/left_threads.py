@@ -82,6 +82,7 @@ class LeftThreads:
         self._starved: dict[str, set[str]] = {}  # by actor: the messages that abandoned threads may keep from a thread
         self.threads: dict[int, _LeftThread] = {}  # by the token of their operations
         self._balancers: dict[str, dict[str, None]] = {}  # by worker
+        self.dropped_ns: dict[str, int] = {}  # by actor: when its last call was dropped before it had got a thread
         self._holders: dict[Cell, Task] = {}  # the handlers that were reported for outliving their requests
 
     def watch_holder(self, task: Task) -> None:
@@ -117,6 +118,7 @@ class LeftThreads:
 
     def note_dropped(self, task: Task) -> None:
         """Note that a cancelled handler's call has found no free thread. Abandoned threads may hold them all."""
+        self.dropped_ns[task.cell.name] = self._kernel.now_ns
         if self._hooks.abandoned():
             wires = (mail.message.wire for mail in mails_of(task.mail))
             self._starved.setdefault(task.cell.name, set()).update(wires)
@@ -137,6 +139,7 @@ class LeftThreads:
     def forget(self, cell: Cell) -> None:
         """Forget the threads of an actor that restarts or stops: their ends will not be reported."""
         self._forget_holder(cell)
+        self.dropped_ns.pop(cell.name, None)
         for token in [token for token, thread in self.threads.items() if thread.cell is cell]:
             thread = self.threads[token]
             if thread.is_pooled and self._hooks.abandoned():

@@ -40,6 +40,9 @@ TEXT_LENGTH_MAX = 60
 COUNTED_MAX = 50_000
 """The most messages of a mailbox that are counted, since the process does nothing else meanwhile."""
 
+DROPPED_SHOWN_NS = 60_000_000_000
+"""For this long a dropped call of `in_thread` is reported, while a thread from before it still runs."""
+
 FULL_EVERY_NS = 10_000_000_000
 
 
@@ -59,6 +62,10 @@ def work_of(kernel: Kernel, *, has_activity: bool = False) -> dict[str, ActorWor
         wait = kernel.pending.get(token)
         if call.actor and (wait is None or not wait.is_awaited):
             _add_thread(found[call.actor].handlers, call, is_left=wait is None or wait.awaited)
+    for actor, dropped_ns in kernel.left_threads.dropped_ns.items():
+        age_ns = now_ns - dropped_ns
+        if age_ns < DROPPED_SHOWN_NS and any(call.age_ns > age_ns for call in calls.values()):
+            found[actor].handlers.append(OpenHandlers("a call", "", age_ns, A_FREE_THREAD, is_left=True))
     for cell in kernel.waits.threads:
         if cell.name in found:
             found[cell.name].has_own_threads = True
