@@ -143,6 +143,11 @@ def describe_damage(file: str, block: RowBlock, span: RowSpan | None = None) -> 
     return f"{file}: the block at offset {block.offset}, with the {what} from {first!r} to {last!r}, is damaged"
 
 
+def index_offset_in(locator: bytes) -> int:
+    """Return the offset of the index, which follows all blocks. A damaged locator gives 0."""
+    return int(_LOCATOR.unpack_from(locator)[1]) if _is_locator(locator) else 0
+
+
 def _is_locator(content: bytes) -> bool:
     return len(content) == LOCATOR_SIZE and content == _sealed(content[:-4])
 

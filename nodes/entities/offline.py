@@ -12,7 +12,7 @@ import heapq
 import itertools
 import os
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import cache, partial
 from pathlib import Path
@@ -26,8 +26,9 @@ from zactor.replication.logfiles import finding_of
 from zactor.stateful.entities.rows import OWN, Row, entities_around, owner_of
 from zactor.stateful.entities.shard_files import SHARD_FILES
 from zactor.stateful.entities.store import DamagedRows
+from zactor.system.checksum import crc32c
 
-from .blocks import RowBlock, describe_damage, read_index
+from .blocks import LOCATOR_SIZE, RowBlock, index_offset_in, read_index
 from .copyfolder import COPY, WITHOUT_COPY, CopyMemory
 from .first_rows import folder_of, write_first_rows
 from .notes import read_note
@@ -37,6 +38,8 @@ from .records import PartJoiner
 from .reports import token_of
 from .storage import FIRST_ROWS, ShardStorage, machine_name
 from .table import RowTable
+
+_ONES = 0xFFFFFFFF
 
 
 def read_rows(
@@ -74,23 +77,37 @@ def damage_in(folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterat
             yield found
 
 
-def damaged_entities(name: str, descriptor: int) -> str:
-    """Describe a damaged block of entities in an open snapshot, or return "". Raises `Corrupt` for other damage."""
+def verified_snapshot(name: str, pieces: Iterable[bytes]) -> Generator[bytes, None, str]:
+    """Yield the pieces of a snapshot, and return a text if a block is damaged. Raises `Corrupt` if it has no index.
 
-    async def read(offset: int, size: int) -> bytes:
-        return os.pread(descriptor, size, offset)
+    The index comes last, when the blocks have passed. So their checksums are joined, and compared as one.
+    """
+    size = checksum = 0
+    locator = b""
+    end = bytearray()  # from the index on
+    for piece in pieces:
+        yield piece
+        locator = locator or piece[:LOCATOR_SIZE]
+        before_index = max(0, (index_offset_in(locator) or size + len(piece)) - size)
+        checksum = crc32c(memoryview(piece)[:before_index], checksum)
+        end += piece[before_index:]
+        size += len(piece)
+    begin = size - len(end)
 
-    found = ""
-    for block in run_at_once(read_index(name, os.fstat(descriptor).st_size, read)).blocks:
-        if not any(block.is_in(os.pread(descriptor, block.size, offset)) for offset in block.offsets):
-            found = describe_damage(name, block)
-            if block.is_vital:
-                raise Corrupt(found)
-    return found
+    async def read(offset: int, count: int) -> bytes:
+        return bytes(end[offset - begin : offset - begin + count]) if offset else locator
+
+    if size and not index_offset_in(locator):
+        return f"{name}: the beginning is damaged"
+    blocks = run_at_once(read_index(name, size, read)).blocks
+    expected = crc32c(locator)
+    for _, length, own in sorted((at, each.size, each.checksum) for each in blocks for at in each.offsets):
+        expected = crc32c(bytes(length), expected ^ _ONES) ^ _ONES ^ own  # a CRC is linear, as in zlib's crc32_combine
+    return "" if expected == checksum and not any(each.is_lost for each in blocks) else f"{name}: a block is damaged"
 
 
 class _OfflineFiles:
-    damaged_entities = staticmethod(damaged_entities)
+    verified_snapshot = staticmethod(verified_snapshot)
     read_rows = staticmethod(read_rows)
     read_own_rows = staticmethod(read_own_rows)
     damage_in = staticmethod(damage_in)

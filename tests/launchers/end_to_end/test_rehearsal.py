@@ -76,6 +76,8 @@ def test_a_rehearsal_is_found_only_by_its_folder_and_leaves_the_real_topology_al
         run("save saved -t rehearsed")
         run("restore saved --rehearsal --dir drill")
         assert "a rehearsal" in run("up -d --dir drill --timeout 90s")
+        assert "the topology is held" in run("ask desk Where --dir drill", code=1)
+        run("hold release --dir drill")
         assert "nothing to change" in run("up --dir drill")
         assert [run("ask till Add --dir drill") for _ in range(2)] == ["2", "3"]
         assert run("ask desk Where --dir drill") == str(tmp_path / "drill")

@@ -10,15 +10,18 @@ from pathlib import Path
 import pytest
 import typer
 
+from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, index_offset_in
 from tests.launchers.keeping import operating
 from tests.live.running import eventually_in_loop
 from tests.stateful.backups.clinics import clinic, command, node
 from zactor.cli.commands.save import save
+from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.hold import is_held
 from zactor.launchers.backup.verifying import StateVerifier
 from zactor.message import encode
 from zactor.replication.snapshots import SnapshotTrailer
 from zactor.stateful.entities import rows
+from zactor.stateful.entities.store import ENTITY
 from zactor.storage.journal import OURS, origin_of, record
 
 pytestmark = pytest.mark.costly
@@ -89,6 +92,7 @@ def journal(name: str, *payloads: bytes) -> bytes:
     return content
 
 
+HEAD = SaveHead(zactor="", topology="t", file="", cluster="c0ffee", time="", nodes={"own": ""})
 AMOUNTS = journal("amounts", OURS + b"first", b"second", b"third")
 SNAPSHOT = record(b"hhead") + record(b"pvalue") + record(b"e" + encode(SnapshotTrailer(1, 5)))
 
@@ -106,16 +110,48 @@ SNAPSHOT = record(b"hhead") + record(b"pvalue") + record(b"e" + encode(SnapshotT
         ("snapshot.1", SNAPSHOT, False),
         ("snapshot.1", SNAPSHOT.replace(b"value", b"Value"), True),
         ("snapshot.1", record(b"hhead") + record(b"pvalue"), True),
+        ("given-up.1/amounts", AMOUNTS.replace(b"second", b"Second"), False),
+        ("identity", b"of a user's node", False),
+        ("@node.json", b'{"cluster":"c0ffee"}', False),
+        ("@node.json", b'{"cluster":"c0ffef"}', True),
     ],
-    ids=range(10),
+    ids=range(14),
 )
 @pytest.mark.parametrize("piece_size", [60, 1000])
 def test_only_a_file_of_records_is_judged_and_a_torn_end_is_no_damage(name, content, is_damaged, piece_size):
-    verifier = StateVerifier(["own"], None)
+    verifier = StateVerifier(HEAD)
     pieces = [content[at : at + piece_size] for at in range(0, len(content), piece_size)]
 
     assert b"".join(verifier.verified(f"own/{name}", pieces)) == content
     assert bool(verifier.faults()) == is_damaged
+
+
+@pytest.mark.parametrize("piece_size", [100, 5000, 1 << 20])
+def test_each_damaged_block_of_a_shard_is_found_in_a_stream(piece_size):
+    writer = BlockWriter(200)
+    keys = sorted(sort + b"%03d" % number for sort in (ENTITY, rows.OWN) for number in range(50))
+    writer.add(keys, [b"value"] * len(keys))
+    content, _ = writer.finish(b"")
+    whole = content[-LOCATOR_SIZE:] + content[LOCATOR_SIZE:]
+
+    def faults(content: bytes) -> list[str]:
+        verifier = StateVerifier(HEAD)
+        pieces = [content[at : at + piece_size] for at in range(0, len(content), piece_size)]
+        assert b"".join(verifier.verified("own/@shards/@0/snapshot.1", pieces)) == content
+        return verifier.faults(is_stream=True)
+
+    assert faults(whole) == []
+    for at in range(0, index_offset_in(whole[:LOCATOR_SIZE]), 29):
+        assert faults(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]), at
+        assert faults(whole[:at]), at
+
+
+def test_the_identity_of_a_peer_is_verified():
+    verifier = StateVerifier(HEAD)
+    for name, content in (("identity", record(b"token").replace(b"t", b"T")), ("length", b"torn")):
+        list(verifier.verified(f"own/{name}", [content]))
+
+    assert verifier.faults() == ["own/identity is damaged at offset 0"]
 
 
 @pytest.mark.parametrize("is_of_0_9_0", [False, True])

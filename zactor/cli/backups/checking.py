@@ -10,7 +10,6 @@ import typer
 from zactor.cli.backups.losses import doubt_of_older_save, say_origin, uncovered, with_known_state
 from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.common import DEFAULT_FILE, FAILED, say
-from zactor.cli.deploys.returning import with_advice_on_consent
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, counted, read_save
 from zactor.launchers.backup.forms import check_kinds, given_save, has_shards, sharded_saves
@@ -29,7 +28,7 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
     `later_save` that `--purges` would refuse.
     """
     head, files = read_save(folder)
-    verifier = StateVerifier(head.nodes, folder / STATE)
+    verifier = StateVerifier(head)
     for file in files:
         deque(verifier.verified(file.path, content_of(folder, file)), 0)
     saved = states_in(folder / STATE)
@@ -58,7 +57,7 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
         say(f"the backup has no state of {listing(empty)}, which would be empty")
     verdict = _try_code(folder, head, files, saved, wanted)
     for text in (*verdict.warnings, *verdict.objections):
-        say(text if head.faults is not None else with_advice_on_consent(text, None))
+        say(text)
     if verdict.objections:
         raise typer.Exit(FAILED)
     if verdict.tried:

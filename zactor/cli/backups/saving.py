@@ -69,7 +69,7 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
         else:
             state = Path(target, STATE)
             writer = opened.enter_context(new_save(Path(target), head))
-        verifier = StateVerifier(head.nodes, None if is_stream else state)
+        verifier = StateVerifier(head)
         with ExitStack() as reading:
 
             def copy(image: int, is_there: IsThere) -> None:
@@ -115,8 +115,8 @@ def _gaps_of(
     saved = states_in(state)
     reads_rows = has_rows and has_shards(saved)
     absent = [name for name in known if name not in saved.plain and name not in saved.durable]
-    damaged = verifier.faults(absent)
-    if not damaged and reads_rows and verifier.has_lost_rows:  # the copies may have each row between them
+    damaged = verifier.faults(absent, is_stream=not has_rows)
+    if reads_rows and not damaged:
         damaged = list(sharded_saves().damaged_shards(state, saved))
     faults = [f"the state was damaged before it was saved, so keep an earlier backup: {each}" for each in damaged]
     missing = needed(topology, absent)

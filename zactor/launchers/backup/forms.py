@@ -6,7 +6,7 @@ processes by now, and only the platform can deal its rows again. The platform al
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -59,8 +59,8 @@ class ShardedSaves(msgspec.Struct, frozen=True):
     """Does `given_save` for a topology with keys or copies."""
     damaged_shards: Callable[[Path, StateSurvey], Iterator[str]]
     """Yields a text for each shard that has only damaged copies."""
-    damaged_entities: Callable[[str, int], str]
-    """Does `ShardFiles.damaged_entities`, for the name and the descriptor of a shard's snapshot."""
+    verified_snapshot: Callable[[str, Iterable[bytes]], Generator[bytes, None, str]]
+    """Does `ShardFiles.verified_snapshot`."""
     shards_without_majority: Callable[[Path, StateSurvey, Sequence[str]], Iterator[str]]
     """Yields a text for each node with a shard that has no majority without the named, absent folders."""
     unsalted_schedules: Callable[[Path, StateSurvey], Iterator[str]]

@@ -1,49 +1,51 @@
 """Verifies the checksums of journals and snapshots while a save copies them, so that its nodes can start.
 
-A stream cannot be read again, so each file is checked as its pieces pass. Only the snapshot of a shard has its
-checksums at its end, and goes through a temporary file. Any other file of a node has no checksum that zactor knows.
+A stream cannot be read again, so each file is checked as its pieces pass. Any other file of a node has no checksum
+that zactor knows.
 """
 
 from __future__ import annotations
 
-import contextlib
-import os
 import re
-import tempfile
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
-from pathlib import Path
 
 from zactor.errors import Corrupt
+from zactor.home.folders import CLUSTER
+from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.forms import sharded_saves
 from zactor.storage.journal import HEADER, SIGNED, TORN_SIZE_MAX, holds_record, origin_of, scan
 from zactor.storage.length import LENGTH, JournalLength, describe_loss, length_in
-from zactor.storage.statefolder import DURABLE
+from zactor.storage.statefolder import DURABLE, STATE_NOTE
 
 _NUMBERED = re.compile(r"(journal|snapshot)\.([0-9]+)")
 _OF_A_SHARD = re.compile(r"([^/]+)(/[0-9]+)?/@shards/@([0-9]+)")
-_PUT_ASIDE = re.compile(r"/@shards/@[0-9]+/.*/")
+_IN_USE = re.compile(rf"({DURABLE}/[^/]+|[^/]+(/[0-9]+)?)(/@[^/]+)*")
+"""The folder of a node or of its child. Any other folder in it has files that were given up, or those of a user."""
 
 
 class StateVerifier:
-    """Finds damage in the state of some `instances`. Pass each file through `verified`, and then call `faults`.
+    """Finds damage in the state of a save's nodes. Pass each file through `verified`, and then call `faults`."""
 
-    `stored` is a state folder that has each file as soon as it has passed, or None for a stream.
-    """
-
-    def __init__(self, instances: Collection[str], stored: Path | None) -> None:
-        self._prefixes = tuple(f"{name}/" for name in (*instances, DURABLE))
-        self._stored = stored
-        self._lengths: dict[str, JournalLength] = {}  # by folder, as are the next three
+    def __init__(self, head: SaveHead) -> None:
+        self._cluster = head.cluster
+        self._prefixes = tuple(f"{name}/" for name in (*head.nodes, DURABLE))
+        self._lengths: dict[str, JournalLength] = {}  # by folder, as are the next four
         self._sizes: defaultdict[str, dict[str, int]] = defaultdict(dict)  # the whole bytes of each numbered file
         self._damage: dict[str, str] = {}  # that prevents a start
+        self._damage_of_logs: dict[str, str] = {}  # outside of a log's folder, the file is a user's with such a name
         self._lost_rows: dict[str, str] = {}  # damage that costs a copy of a shard only some entities
 
     def verified(self, path: str, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """Yield the pieces of a file, and note its damage."""
         folder, _, name = path.rpartition("/")
-        if not path.startswith(self._prefixes) or _PUT_ASIDE.search(path):
+        if not path.startswith(self._prefixes) or not _IN_USE.fullmatch(folder):
             yield from pieces
+        elif name == STATE_NOTE:
+            content = b"".join(pieces)
+            if self._cluster.encode() not in content:
+                self._damage[folder] = f"{name} names another topology than the file {CLUSTER}"
+            yield content
         elif name == LENGTH:
             for piece in pieces:
                 self._lengths[folder] = length_in(piece)
@@ -54,24 +56,17 @@ class StateVerifier:
             yield from self._records(folder, name, pieces)
 
     def _blocks(self, folder: str, name: str, pieces: Iterable[bytes]) -> Iterator[bytes]:
-        with tempfile.TemporaryFile() if self._stored is None else contextlib.nullcontext() as spool:
-            for piece in pieces:
-                if spool is not None:
-                    spool.write(piece)
-                yield piece
-            with spool or (self._stored / folder / name).open("rb") as file:  # type: ignore[operator]
-                file.flush()
-                self._sizes[folder][name] = os.fstat(file.fileno()).st_size
-                try:
-                    if lost := sharded_saves().damaged_entities(name, file.fileno()):
-                        self._lost_rows[folder] = lost
-                except Corrupt as problem:
-                    self._damage[folder] = str(problem)
+        self._sizes[folder][name] = 0  # only that of a journal matters
+        try:
+            if text := (yield from sharded_saves().verified_snapshot(name, pieces)):
+                self._lost_rows[folder] = text
+        except Corrupt as problem:
+            self._damage[folder] = str(problem)
 
     def _records(self, folder: str, name: str, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """Check a journal, or a file that was written whole and has no places in its records."""
         is_snapshot = name.startswith("snapshot.") and bool(_NUMBERED.fullmatch(name))
-        is_whole = is_snapshot or (name == "copy" and bool(_OF_A_SHARD.fullmatch(folder)))
+        is_whole = is_snapshot or name in ("copy", "identity")
         is_ours = is_whole or bool(_NUMBERED.fullmatch(name))
         size = 0  # of the valid records
         rest = b""
@@ -90,13 +85,21 @@ class StateVerifier:
         self._sizes[folder][name] = size
         is_cut = is_snapshot and not last.startswith(b"e")  # see `replication/snapshots.py`
         is_damaged = bool(rest or is_cut) if is_whole else holds_record(rest)
-        # `length` sorts before a log's snapshot. Without it or any record, the file is a user's with such a name.
-        if is_damaged and (size or not is_snapshot or folder in self._lengths):
-            self._damage[folder] = f"{name} is damaged at offset {size:,}"
+        if is_damaged:
+            found_in = self._damage if size or not is_whole else self._damage_of_logs
+            found_in[folder] = f"{name} is damaged at offset {size:,}"
 
-    def faults(self, absent: Collection[str] = ()) -> list[str]:
-        """Describe the damage that no other copy makes up for. The state lacks the `absent` instances."""
-        damage = {folder: text for folder in self._lengths if (text := self._loss_in(folder))} | self._damage
+    def faults(self, absent: Collection[str] = (), *, is_stream: bool = False) -> list[str]:
+        """Describe the damage that no other copy makes up for. The state lacks the `absent` instances.
+
+        Damaged copies of a shard may have each row between them. Only a folder can show that, so a stream is faulty.
+        """
+        damage = {
+            folder: text
+            for folder in self._lengths
+            if (text := self._damage_of_logs.get(folder) or self._loss_in(folder))
+        }
+        damage |= self._damage
         faults = [f"{folder}/{text}" for folder, text in damage.items() if not _OF_A_SHARD.fullmatch(folder)]
         shards: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         for folder in self._sizes.keys() | damage.keys():
@@ -107,14 +110,9 @@ class StateVerifier:
             away = sum(name.partition("/")[0] == node for name in absent)
             if broken and 2 * (len(broken) + away) >= len(copies) + away:
                 faults.append(f"{node}, shard {shard}: {damage[broken[0]]}")
-            elif self._stored is None and all(each in damage or each in self._lost_rows for each in copies):
+            elif is_stream and all(each in damage or each in self._lost_rows for each in copies):
                 faults.append(f"{node}, shard {shard}: {self._lost_rows[min(self._lost_rows.keys() & copies)]}")
         return faults
-
-    @property
-    def has_lost_rows(self) -> bool:
-        """Whether a copy of a shard has damaged entities. `faults` judges these only for a stream."""
-        return bool(self._lost_rows)
 
     def _loss_in(self, folder: str) -> str:
         """Describe a missing file or a lost end in a folder with the file `length`, or return ""."""

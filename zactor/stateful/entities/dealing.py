@@ -251,7 +251,7 @@ SAVES = SHARDED_SAVES.provider(
     ShardedSaves(
         deal=DealtSave,
         damaged_shards=damaged_shards,
-        damaged_entities=lambda name, descriptor: shard_files().damaged_entities(name, descriptor),
+        verified_snapshot=lambda name, pieces: shard_files().verified_snapshot(name, pieces),
         shards_without_majority=shards_without_majority,
         unsalted_schedules=unsalted_schedules,
         purges_in_save=purges_in_save,

@@ -5,7 +5,7 @@ The files are those of Raft's copies, so the provider is `nodes/entities/offline
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
@@ -40,8 +40,8 @@ class ShardFiles(Protocol):
     def damage_in(self, folders: Sequence[Path], shards: int, *, is_keyed: bool) -> Iterator[str]:
         """Yield a text for each shard that has only damaged copies."""
 
-    def damaged_entities(self, name: str, descriptor: int) -> str:
-        """Describe a damaged block of entities in an open snapshot, or return "". Raises `Corrupt` for other damage."""
+    def verified_snapshot(self, name: str, pieces: Iterable[bytes]) -> Generator[bytes, None, str]:
+        """Yield the pieces of a snapshot, and return a text if a block is damaged. Raises `Corrupt` for worse."""
 
     def write_first_rows(
         self, folder: Path, rows: Iterable[Row], shards: int, deal: Callable[[Row], Iterable[int]]
