@@ -92,7 +92,7 @@ def test_an_export_refuses_code_that_would_strand_or_erase_runs_of_the_cluster(t
     assert export("--adopt-state", "trips")[0] == 0
     answers[:] = [runs("print")]
     code, said = export()
-    assert (code, "left out the ended runs of trips" in said) == (0, True)
+    assert (code, "lacks the ended runs of trips" in said) == (0, True)
     day_ns, now_ns = 86_400 * 10**9, time.time_ns()
     answers[:] = [runs("print", ended={"trips": [(now_ns - days * day_ns, now_ns + day_ns) for days in (1, 8, 9)]})]
     for flags, wanted in (((), 2), (("--yes",), 0)):

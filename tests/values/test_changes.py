@@ -46,8 +46,9 @@ HEADS = {
 class Shop:
     """A durable node whose code is replaced."""
 
-    def __init__(self, classes: str) -> None:
-        self.code = module(classes + SHOP.format(options=""))
+    def __init__(self, classes: str, methods: str = "") -> None:
+        self.methods = methods
+        self.code = module(classes + SHOP.format(options="") + methods)
         self.ground = Ground(p={"a": self.code.Shop})
 
     def ask(self, code: str) -> Any:
@@ -55,7 +56,7 @@ class Shop:
 
     def change(self, classes: str, upgrade: str = "") -> str:
         """Start with other classes. Return why that fails; the old ones are then started again."""
-        source = classes + SHOP.format(options=", version=2" if upgrade else "")
+        source = classes + SHOP.format(options=", version=2" if upgrade else "") + self.methods
         before, code = (
             self.code,
             module(source + f"    def upgrade(self, version):\n        {upgrade}\n" * bool(upgrade)),
@@ -193,6 +194,15 @@ def test_an_upgrade_drops_a_field_only_if_the_user_says_so(monkeypatch: pytest.M
     monkeypatch.setattr(droppable_fields, "accepted", {"Order.note"} if way == "flag" else set())
     assert not shop.change(renamed, "pass" if way == "flag" else "del self.rows[1].note")
     assert b"note" not in write_copy(shop.ground.cell("a").durable.entries)
+
+
+def test_a_new_version_drops_no_field_of_a_timer() -> None:
+    ring = "class Ring(Message[None]):\n    {}: str = ''\n"
+    handler = "    @on\n    def ring(self, message: Ring) -> None: ...\n"
+    shop = Shop(ring.format("note"), handler)
+    shop.ask("self.after(100, Ring(note='a'));")
+
+    assert 'remark = field(was="note"' in shop.change(ring.format("remark"), "pass")
 
 
 def test_an_upgrade_replaces_classes_and_members_that_are_gone() -> None:

@@ -21,7 +21,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
-from zactor.cli.deploys.returning import with_advice_on_consent
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
 from zactor.cli.takeover import OrphanedRun
 from zactor.cli.time_limit import SPARE_S
@@ -298,7 +297,7 @@ async def _serve(
             code = FAILED
     except StartFailed as problem:
         explained = problem.explained(topology.name, shown(home.run_folder(run)))
-        sys.stderr.write(f"zactor: {harmless(with_advice_on_consent(explained, home))}\n")
+        sys.stderr.write(f"zactor: {harmless(explained)}\n")
         code = FAILED
         if not is_inline(topology):  # else a blocked `on_start` would hold this command for its `stop_timeout`
             left_s = max(started_s + startup_s - time.monotonic(), 0.0)

@@ -7,7 +7,6 @@ before a return lets every such field pass, and counts where each was found.
 from __future__ import annotations
 
 import contextlib
-import re
 import sys
 from collections.abc import Iterator
 from typing import Literal
@@ -62,19 +61,7 @@ def exists(name: str) -> bool:
 
 
 # --- texts that other code recognises
-_LOST = " is stored, and the class has no such field"
 _SINGULARS = {"entities": "entity", "runs": "run", "kept messages": "kept message"}
-
-
-def lost_field_text(kind: type, field: str) -> str:
-    """Say that a class lacks a stored field."""
-    return f"{kind.__name__}.{field}{_LOST} any more"
-
-
-def lost_field_in(refusal: str) -> str:
-    """Return the field of the first `lost_field_text` in a refusal, such as `Paid.currency`, or ""."""
-    found = re.search(rf"(\w+\.\w+){_LOST}", refusal)
-    return found[1] if found else ""
 
 
 def place_text(things: Literal["entities", "runs", "kept messages", "the state"], owner: str) -> str:

@@ -245,9 +245,8 @@ def test_a_lower_retention_erases_runs_only_with_yes(how):
         assert "the lower retention of shipping, 1ns, erases 2 ended runs at once" in said
         assert f"zactor {line.removesuffix(' -d served.yaml')} --yes" in said
 
-        if how == "down":  # systemd cannot be asked
+        if how == "down":
             done = depot.place.shell(f"NOTIFY_SOCKET=./absent zactor {line}")
-            assert (done.code, "erases 2 ended runs at once" in done.err) == (0, True), done.err
-        else:
-            depot.zactor(f"{line} --yes")
+            assert (done.code, "erases 2 ended runs at once" in done.err) == (1, True), done.err
+        depot.zactor(f"{line} --yes")
         eventually(lambda: not depot.zactor("state list shipping --json"))

@@ -19,7 +19,7 @@ from zactor.launchers.state.memory import Consent, StateMemory, read_memory
 from zactor.topology.model import node_name
 from zactor.topology.resizes import placed, predecessors
 from zactor.upgrades.state_checks import ReturnVerdict, state_checks
-from zactor.values.droppable_fields import lost_field_in, owner_in
+from zactor.values.droppable_fields import owner_in
 
 _FIELD = re.compile(r"\w+\.\w+")
 
@@ -29,17 +29,6 @@ def check_field_names(fields: Collection[str]) -> None:
     for field in fields:
         if not _FIELD.fullmatch(field):
             raise UserError(f"--drop-field takes a class and its field, such as Paid.currency, not {field!r}")
-
-
-def with_advice_on_consent(refusal: str, home: Home | None) -> str:
-    """Add a way on to the refusal of a stored field, if no release tells whether a return has dropped that field.
-
-    A save may lack the consents, and a state folder that was copied has none.
-    """
-    lost = lost_field_in(refusal)
-    if not lost or (home is not None and any(each.outcome == DONE for each in ReleaseStore(home, say).releases())):
-        return refusal
-    return f"{refusal}\nif a rollback has dropped that field, drop it again: {command_name()} up --drop-field {lost}"
 
 
 def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[str]) -> bool:

@@ -17,10 +17,9 @@ from zactor.cli.deploys.returning import (
     check_leftovers,
     check_return,
     is_return,
-    with_advice_on_consent,
 )
 from zactor.cli.deploys.wanted import WantedRelease
-from zactor.errors import Refused, UserError
+from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import NodeChange, is_named
 from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
@@ -133,11 +132,8 @@ def check_stored(
         return
     from zactor.upgrades.state_checks import state_checks
 
-    try:
-        for part in wanted.by_code():
-            state_checks().check_stored(home, part, consent, say, may_erase=may_erase, is_accepted=wanted.is_kept)
-    except Refused as refusal:
-        raise Refused(with_advice_on_consent(str(refusal), home)) from None
+    for part in wanted.by_code():
+        state_checks().check_stored(home, part, consent, say, may_erase=may_erase, is_accepted=wanted.is_kept)
 
 
 def after_takeover(wanted: Topology, running: Topology, changes: Sequence[NodeChange]) -> Topology:

@@ -21,6 +21,7 @@ class RunsVerdict(msgspec.Struct, frozen=True):
     warning: str = ""
     only_parked: bool = False
     loss: str = ""
+    differing: tuple[str, ...] = ()  # the keys of the runs of the objection
 
     def with_damage(self, damage: list[str]) -> RunsVerdict:
         """Return the verdict with a warning that names the damaged blocks whose runs were left out, if any."""

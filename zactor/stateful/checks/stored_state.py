@@ -180,7 +180,7 @@ def hint_for_timers(node: str, because: str) -> str:
 # Only new code is refused: earlier deploys may have left the state so, and unchanged code has to start.
 _ADVICE = (
     "Put the old class back, and run the new class in a node with a different name; or delete them with "
-    "`up --discard-state`"
+    "`up --discard-state NODE`"
 )
 
 

@@ -111,7 +111,9 @@ def verdict_of(instance: Instance, runs: Iterable[StoredRun], ended: Iterable[Ru
 def _verdict(node: str, check: RunCheck, unread: str = "") -> RunsVerdict:
     warning = f"{check.warning()}\n{check.retention.warning()}".strip()
     loss = check.retention.loss()
-    return RunsVerdict(node, check.checked, check.objection(), unread, warning, check.only_parked, loss)
+    return RunsVerdict(
+        node, check.checked, check.objection(), unread, warning, check.only_parked, loss, tuple(check.differing)
+    )
 
 
 def runs_in_rows(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[StoredRun]:

@@ -198,7 +198,8 @@ class Attributes:
         try:
             opened.migration.check_dropped()
         except ValueError as problem:
-            raise UserError(f"{type(self._actor).__name__} cannot read its state: {problem}") from None
+            hint = "or let the upgrade read or `del` the old field"
+            raise UserError(f"{type(self._actor).__name__} cannot read its state: {problem}; {hint}") from None
 
     def _load(self, source: Entries, *, is_upgrade: bool) -> OpenedState:
         kind = type(self._actor)

@@ -211,6 +211,7 @@ def _converted(
         check_readable(annotation, new_body, message.__name__)
     except Unkeepable as problem:
         raise ValueError(str(problem)) from None
+    migration.check_dropped()  # no upgrade can read the message of a timer
     if entry.form == "message":
         return ConvertedValue(message.wire, new_body, layout_of(message), value)
     return ConvertedValue("", new_body, answer_layout(message), value, has_run_factory=migration.has_run_factory)

@@ -42,6 +42,7 @@ class RunCheck:
         self._counts: Counter[tuple[str, ...]] = Counter()
         self._examples: dict[tuple[str, ...], tuple[str, RunDiffers]] = {}
         self.checked = 0
+        self.differing: list[str] = []  # the keys of the runs that the code would park
         self.retention = RetentionLoss(node, entity.retention, time.time_ns())
         self._unshaped = 0  # runs of the version before
         self.only_parked = True  # of the runs that differ
@@ -66,6 +67,7 @@ class RunCheck:
         except RunDiffers as differs:
             if header.status != PARKED:
                 self.only_parked = False
+            self.differing.append(run.key)
             self._counts[differs.sort] += 1
             self._examples.setdefault(differs.sort, (f"{self._node}:{run.key}", differs))
         droppable_fields.count(droppable_fields.place_text("runs", self._node), run.key)

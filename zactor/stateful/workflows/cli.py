@@ -412,7 +412,8 @@ def check(
     """Replay the waiting runs against the code of a topology, without effects, as `up` does.
 
     The runs are those of that topology, whether it runs or not, or those of `--runs`. Exit code 4 means that a run
-    would differ from its history, or that the code cannot read a feed. A file of `--runs` has no feeds.
+    would differ from its history, or that the code cannot read a feed. The command lists each such run. A file of
+    `--runs` has no feeds.
 
     `up`, `start` and `restart` make the same check. They read the runs of a stopped node from its folders. Folders on
     other hosts are copied to this computer for the check. `export kubernetes` reads the runs through kubectl, for at
@@ -458,6 +459,8 @@ def check(
             say(each.note)
         elif each.objection:
             typer.echo(harmless(each.objection))
+            for key in each.differing:
+                typer.echo(f"  {one_line(f'{each.node}:{key}')} differs")
         else:
             count = counted(each.checked, "waiting run replays", "waiting runs replay")
             typer.echo(f"{each.node}: ok, {count if each.checked else 'no run waits'}")
