@@ -37,7 +37,7 @@ class Store(Actor):
     def read(self, key: str, snapshot: int) -> list[int]:
         return [value for commit, value in self.lists.get(key, []) if commit <= snapshot]
 
-    @method(shield=True)
+    @method
     async def commit(self, snapshot: int, appends: list[tuple[str, int]], read_keys: list[str]) -> None:
         """Commit the appends, unless another transaction has changed one of their keys: the first committer wins."""
         checked_keys = [key for key, _ in appends] + (read_keys if self.checks_reads else [])

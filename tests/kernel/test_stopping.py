@@ -120,7 +120,8 @@ def test_the_mail_that_waited_is_worked_off_and_later_mail_is_not():
 
     world.stop()
 
-    assert (len(world.events("done")), world.events("closed"), world.reasons()) == (600, ["w"], {"w": "down"})
+    assert (len(world.events("done")), world.events("closed")) == (600, ["w"])
+    assert world.reasons()["w"].startswith("unfinished: 1 message that came during the stop was left")
     assert dict(world.kernel.dead) == {"stopped": 1}
 
 

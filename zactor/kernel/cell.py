@@ -236,6 +236,12 @@ def mails_of(mail: Mail) -> list[Mail]:
     return mail.ask.mails if isinstance(mail.ask, BatchAsk) else [mail]
 
 
+def is_told_by_another(cell: Cell, mail: Mail) -> bool:
+    """Return whether a message is another actor's tell. An actor's own message may start a loop that never ends."""
+    is_from_here = isinstance(mail.sender, Cell) and mail.sender is not cell
+    return mail.ask is None and (mail.size > 0 or is_from_here)  # only mail from another process has a size
+
+
 def is_shielded(mail: Mail) -> bool:
     """Return whether a message stems from a balancer or a gateway. A failure on such input must not end the node."""
     if mail.ask is not None:

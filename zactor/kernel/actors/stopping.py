@@ -16,7 +16,8 @@ from itertools import islice
 from typing import TYPE_CHECKING, Protocol
 
 from zactor.actor import Actor
-from zactor.kernel.cell import Cell, JobAsk, Mail, Task, mails_of
+from zactor.errors import is_own_module
+from zactor.kernel.cell import Cell, JobAsk, Mail, Task, is_told_by_another, mails_of
 from zactor.message import is_repeated
 from zactor.supervision import FAILED, STOPPED_BY_ITSELF
 from zactor.units import format_duration
@@ -160,6 +161,12 @@ def _is_for_another(cell: Cell, task: Task) -> bool:
     return task.mail.sender is not None and task.mail.sender is not cell
 
 
+def _is_lost_unseen(cell: Cell, mail: Mail) -> bool:
+    """Return whether a message is another actor's tell that nobody repeats. zactor's own protocols repeat theirs."""
+    is_sent_again = is_repeated(mail.message) or is_own_module(mail.message.__class__.__module__)
+    return is_told_by_another(cell, mail) and not is_sent_again
+
+
 class _NodeStop:
     """The stop of one node. The node's own mail comes first, then the children's, then the grandchildren's."""
 
@@ -176,6 +183,7 @@ class _NodeStop:
         self._counted_ns = now_ns
         self.left = self._backlogs[0].left()  # the messages at the last count
         self.is_closed = False
+        self._later_count = 0  # the tells that still waited when the mailbox was closed
         self.is_linked = False  # another node of the wave may still need this node
         self.awaits_tells = False  # nodes of this process that have stopped may have told its entities something
 
@@ -227,6 +235,8 @@ class _NodeStop:
 
     def close(self, now_ns: int) -> None:
         """Close the node's mailbox, and leave its last handlers and commits only a short time."""
+        if not self.is_closed and self.cell.durable is None:
+            self._later_count = sum(_is_lost_unseen(self.cell, mail) for mail in self.cell.waiting_mail())
         self.is_closed = True
         self.cell.is_closed = True
         self.cell.held = True
@@ -246,6 +256,11 @@ class _NodeStop:
         steps = self.cell.kernel.stopping.steps.get(self.cell)
         if steps is not None and (cut := steps.unfinished()):
             return f"{UNFINISHED}{_messages(left)} left, and {cut}" if left else POSTPONED + cut
+        if not left and self._later_count:
+            told = counted(
+                self._later_count, "message that came during the stop was", "messages that came during the stop were"
+            )
+            return f"{UNFINISHED}{told} left; stop the senders first"
         if not left:
             return self.because
         if not self._backlogs:  # no timeout: `goes_on` has given up an actor that could not work
