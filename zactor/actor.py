@@ -128,7 +128,7 @@ class Actor:
                 f"{cls.__name__} has durable=False, but its base class is durable; move the shared code to a base "
                 "class that is not durable"
             )
-        check_flag(cls, cls.__name__, "durable", durable)
+        check_flag(cls.__name__, "durable", durable)
         durable = durable or cls._durability is not None
         chosen = {name: options.pop(name) for name in options.keys() & DURABLE_OPTIONS if durable}
         mixins = _CLASS_READER.mixins_of(cls)[:-1]

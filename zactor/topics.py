@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import enum
 import fnmatch
+import re
 from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Annotated, Any, Generic, Literal, TypeAlias, TypeVar
@@ -78,6 +79,14 @@ def is_named(kind: Any, name: str) -> bool:
 def is_pattern(text: str) -> bool:
     """Return whether a text has a wildcard, `*` or `?`, and so matches other keys than itself."""
     return "*" in text or "?" in text
+
+
+def foreign_wildcard(pattern: str) -> str:
+    """Return the error for a pattern with a level `#` or `+`, which would match nothing here; else ""."""
+    meant = re.sub(r"(?<![^/.])(#$|\+(?![^/.]))", "*", pattern)
+    if meant == pattern:
+        return ""
+    return f"`#` and `+` are no wildcards in {pattern!r}; write {meant!r}, or `?` to match such a sign in a key"
 
 
 def matches(pattern: str, key: str) -> bool:

@@ -87,12 +87,23 @@ HANDLES_M = "\nclass A(Actor):\n @on\n def take(self, message: M) -> int: ..."
         platform("class A(Actor, durable=True):\n keyed = True", "write class A(Actor, durable=True, keyed=True)"),
         platform("class A(Actor, durable=True):\n version = 2", "write class A(Actor, durable=True, version=2)"),
         platform("class A(Actor, durable='no'): ...", "write durable=True or durable=False"),
-        ("class A(Actor):\n @method\n def add(amount: int) -> int: ...", "write def add(self, amount, ...)"),
-        ("class A(Actor):\n @method\n def add(amount) -> int: return self.n", "write def add(self, amount, ...)"),
+        ("class A(Actor):\n durable = True\n def on_start(self): print(self.durable)", "durable=True"),
         ("class A(Actor):\n @method(interleave='no')\n async def add(self) -> int: ...", "interleave=False"),
         ("class A(Actor):\n @method(idempotent='no')\n def add(self) -> int: ...", "idempotent=False"),
         ("class M(Message[int]):\n idempotent = True" + HANDLES_M, "write class M(Message[...], idempotent=True)"),
         ("class M(Message[int]):\n wire = 'm'" + HANDLES_M, "write class M(Message[...], wire='m')"),
+    ],
+)
+def test_an_option_that_would_have_no_effect_or_the_reverse_is_refused(define, source: str, fix: str) -> None:
+    with pytest.raises(TypeError, match=rf"slip.py:\d+: .*{re.escape(fix)}"):
+        define(source)
+
+
+@pytest.mark.parametrize(
+    ("source", "fix"),
+    [
+        ("class A(Actor):\n @method\n def add(amount: int) -> int: ...", "write def add(self, amount, ...)"),
+        ("class A(Actor):\n @method\n def add(amount) -> int: return self.n", "write def add(self, amount, ...)"),
     ],
 )
 def test_a_form_that_python_accepts_gets_a_warning_which_check_shows(define, source: str, fix: str) -> None:
@@ -105,7 +116,7 @@ def test_a_form_that_python_accepts_gets_a_warning_which_check_shows(define, sou
 @pytest.mark.parametrize(
     "source",
     [
-        "class A(Actor):\n durable = True\n def on_start(self): print(self.durable)",
+        "class A(Actor):\n durable: bool = True\n def on_start(self): print(self.durable)",
         "class A(Actor):\n durable = False\n version = 2",
         platform("class A(Actor, durable=True, keyed=True, version=2):\n durable = keyed = True\n version = 2"),
         *[

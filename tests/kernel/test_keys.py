@@ -13,9 +13,12 @@ import pytest
 
 from zactor import Actor, Message, Topic, on
 from zactor.clients.subscriptions import AsyncSubscription
+from zactor.errors import UserError
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest, key_of, matches
-from zactor.topology.subscriptions import doubtful_patterns
+from zactor.topology.diagnostics import Diagnostics, Position
+from zactor.topology.source import SourceTree
+from zactor.topology.subscriptions import read_subscribe
 
 pytestmark = pytest.mark.costly
 
@@ -109,12 +112,17 @@ def test_the_refusal_of_a_subclass_says_what_to_write():
         paper.actor.publish(paper.actor.issues, Extra(key=""))
 
 
-def test_wildcards_of_mqtt_get_a_warning():
-    nodes = {"n": SimpleNamespace(subscribe={"paper": ("room/#", "+/speed", "c++", "irc/#general", "room/*")})}
+def test_wildcards_of_mqtt_are_refused():
+    def subscribed(pattern):
+        report = Diagnostics("t.yaml", "")
+        read_subscribe(SourceTree({"paper": SourceTree(pattern, Position(1, 1))}, Position(1, 1)), "subscribe", report)
+        report.raise_if_any()
 
-    found = list(doubtful_patterns(SimpleNamespace(nodes=nodes)))
-
-    assert [each.rpartition(" ")[2] for each in found] == ["'room/*'", "'*/speed'"]
+    for pattern in ("c++", "irc/#general", "room/*", "+49123"):
+        subscribed(pattern)
+    for pattern, meant in {"room/#": "room/*", "+/speed": "*/speed", "room.+.#": "room.*.*", "#": "*"}.items():
+        with pytest.raises(UserError, match=re.escape(f"write {meant!r}")):
+            subscribed(pattern)
 
 
 def test_the_subscription_of_a_program_follows_replicas():

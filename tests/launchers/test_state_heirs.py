@@ -259,3 +259,37 @@ def test_a_saved_durable_state_goes_only_to_its_class_or_to_a_later_version(
 
     with nullcontext() if fits else pytest.raises(UserError, match="set version=3 on the durable class"):
         check_kinds(head({"n": "./a.py:Cart"}), tmp_path, wanted)
+
+
+MEMO = plain("memo", "./notes.py:Memo")
+NOTEBOOK = node("notebook", kind="./notes.py:Notebook")
+
+
+@pytest.mark.parametrize(
+    ("records", "new", "fix"),
+    [
+        (MEMO, NOTEBOOK, "write `was: memo` in notebook"),
+        (plain("memo/0") | plain("memo/1"), node("notebook", 2), "write `was: memo` in notebook"),
+        (durable("memo"), node("notebook", kind="./notes.py:Notebook", durable=1), "write `was: memo` in notebook"),
+        (plain("memo/0", "@keyed:8"), node("notebook", 1, kind="./n.py:N", copies=1, keyed=True), "keep the old name"),
+    ],
+)
+def test_a_new_node_does_not_start_empty_while_its_likely_predecessor_leaves_state(records, new, fix) -> None:
+    with pytest.raises(StateRefused, match=f"memo would leave its state behind.*{fix}.*--discard-state notebook"):
+        plan(records, new, new=["notebook"])
+
+    assert not plan(records, new, new=["notebook"], discard=("notebook",)).discards
+
+
+@pytest.mark.parametrize(
+    ("records", "other", "more"),
+    [
+        (MEMO, NOTEBOOK, {}),
+        (MEMO, NOTEBOOK, {"new": ["notebook"], "empty": "memo"}),
+        (MEMO, node("notebook"), {"new": ["notebook"]}),
+        (plain("memo", "./notes.py:Memo", is_active=False), NOTEBOOK, {"new": ["notebook"]}),
+    ],
+    ids=["no new node", "no state", "a shipped kind", "removed earlier"],
+)
+def test_any_other_node_may_be_removed(records, other, more) -> None:
+    assert not plan(records, other, **more).renames

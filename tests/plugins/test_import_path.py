@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import os
 import subprocess
@@ -15,6 +16,7 @@ import pytest
 from tests.live.running import private_runtime, zactor
 from tests.support.scripts import own_modules
 from zactor import Node, Topology
+from zactor.errors import UserError
 from zactor.launchers.remote.sources import gathered
 from zactor.plugins import import_path, registry
 from zactor.plugins.apart import within
@@ -123,16 +125,15 @@ def test_a_relative_import_with_an_alternative_takes_the_alternative_as_before(f
         ),
     ],
 )
-def test_a_module_that_an_installed_one_hides_gets_a_warning(
+def test_a_module_that_an_installed_one_hides_is_refused(
     folder: Path, files: dict[str, str], kind: str, said: str
 ) -> None:
     write(folder / "project", files)
     write(folder / "installed", {"rates.py": TILL})
-    sys.path.insert(0, str(folder / "installed"))
+    sys.path.append(str(folder / "installed"))
 
-    notices = read.read(f"name: t\nnodes: {{till: {{kind: '{kind}'}}}}", folder / "project/t.yaml").notices
-
-    assert [said in each for each in notices] == ([True] if said else [])
+    with pytest.raises(UserError, match=said) if said else contextlib.nullcontext():
+        read.read(f"name: t\nnodes: {{till: {{kind: '{kind}'}}}}", folder / "project/t.yaml")
 
 
 def test_the_path_of_a_program_lacks_the_folders_of_single_nodes(folder: Path) -> None:
@@ -232,7 +233,7 @@ if __name__ == "__main__":
         done = subprocess.run([sys.executable, *words], capture_output=True, text=True)
 
     assert "7 []\n" in done.stdout, done.stdout + done.stderr
-    assert f"in this program, but from {folder / 'rates.py'} in a process" in done.stdout + done.stderr
+    assert f"not from {folder / 'rates.py'}, but only in this program" in done.stdout + done.stderr
 
 
 @pytest.mark.live

@@ -74,9 +74,7 @@ def test_paths_in_an_included_file_are_relative_to_it(folder: Path) -> None:
     ("written", "found"),
     [
         ("./telemetry.py:setup", "./sub/telemetry.py:setup"),
-        ("./sub/telemetry.py:setup", "./sub/telemetry.py:setup"),  # as 0.4.0 wanted it
         ("./${name}.py:setup", "./sub/telemetry.py:setup"),
-        ("./sub/${name}.py:setup", "./sub/telemetry.py:setup"),
         ("${whole}", "./sub/telemetry.py:setup"),
         ("shop.telemetry:setup", "shop.telemetry:setup"),
     ],
@@ -85,22 +83,11 @@ def test_the_setup_of_an_included_file_is_the_one_beside_it(folder: Path, writte
     (folder / "sub").mkdir()
     (folder / "sub" / "telemetry.py").write_text("def setup(): pass\n")
 
-    more = f"vars: {{name: telemetry, whole: './sub/telemetry.py:setup'}}\nsetup: '{written}'\n"
+    more = f"vars: {{name: telemetry, whole: './telemetry.py:setup'}}\nsetup: '{written}'\n"
 
     topology = load(folder, f"include: sub/more.yaml\n{NODES}", sub__more_yaml=more)
 
     assert (topology.env.values[SETUP], list(topology.notices)) == (found, [])
-
-
-def test_of_two_files_for_an_included_setup_that_of_the_topology_stays_with_a_notice(folder: Path) -> None:
-    (folder / "sub").mkdir()
-    for place in (folder, folder / "sub"):
-        (place / "telemetry.py").write_text("def setup(): pass\n")
-
-    topology = load(folder, f"include: sub/more.yaml\n{NODES}", sub__more_yaml="setup: ./telemetry.py:setup\n")
-
-    (notice,) = topology.notices
-    assert (topology.env.values[SETUP], "write ./sub/telemetry.py:setup" in notice) == ("./telemetry.py:setup", True)
 
 
 def test_what_is_wrong_is_shown_in_the_file_where_it_stands(folder: Path) -> None:
@@ -202,12 +189,12 @@ def test_what_is_set_has_the_last_word_over_file_and_environment(folder: Path, m
     [
         ("a.salutatoin=x", "--set:1:1: nodes.a.settings.salutatoin: Greeter has no setting 'salutatoin'."),
         ("a.capacity=x", "--set:1:12: nodes.a.settings.capacity: expected a size"),
-        ("a.salutation=[5]", "--set:1:14: nodes.a.settings.salutation: expected str, found a list"),
+        ("a.capacity=[5]", "--set:1:12: nodes.a.settings.capacity: expected a size"),
         ("c.salutation=x", "--set:1:1: there is no node 'c'. The nodes are: a, b."),
         ("a.salutation", "--set:1:1: expected NODE.SETTING=VALUE or VARIABLE=VALUE, found 'a.salutation'"),
         (".x=1", "--set:1:1: expected NODE.SETTING=VALUE or VARIABLE=VALUE, found '.x=1'"),
         ("count=1", "--set:1:1: there is no variable 'count'. There are: none."),
-        ("a.salutation=[1", "--set:1:16: this is not YAML: "),
+        ("a.salutation='1", "--set:1:16: this is not YAML: "),
     ],
 )
 def test_a_word_that_sets_nothing_is_refused(folder: Path, word: str, says: str) -> None:
@@ -239,3 +226,41 @@ def test_all_of_a_topology_is_one_text_that_means_the_same(folder: Path) -> None
     assert again == topology
     assert again.nodes["a"].settings == {"salutation": "5"}
     assert load(folder, NODES).text == NODES
+
+
+OF_TEAM = "from zactor import Actor\nclass Worker(Actor): ...\ndef setup(): ...\n"
+
+
+@pytest.mark.parametrize(
+    ("included", "main", "kind"),
+    [
+        ("'${whole}'", "", "./team/crew.py:Worker"),
+        ("'${file}:Worker'", "", "./team/crew.py:Worker"),
+        ("'./${stem}.py:Worker'", "vars: {stem: crew}", "./team/crew.py:Worker"),
+        ("'${whole}'", "vars: {whole: './own.py:Worker'}", "./own.py:Worker"),
+    ],
+)
+def test_a_kind_from_a_variable_is_beside_the_file_that_has_spelt_it_out(folder: Path, included, main, kind) -> None:
+    (folder / "team").mkdir()
+    (folder / kind.partition(":")[0]).write_text(OF_TEAM)
+    team = f"vars: {{whole: './crew.py:Worker', file: ./crew.py}}\nnodes: {{w: {{kind: {included}}}}}"
+
+    assert load(folder, f"name: t\ninclude: team/t.yaml\n{main}", team__t_yaml=team).nodes["w"].kind == kind
+
+
+@pytest.mark.parametrize("line", ["setup: ./both.py:setup", "nodes: {w: {kind: '${kind}'}}"])
+def test_a_file_that_was_sought_beside_the_main_file_is_not_exchanged_in_silence(folder: Path, line: str) -> None:
+    (folder / "team").mkdir()
+    for place in (folder, folder / "team"):
+        (place / "both.py").write_text(OF_TEAM)
+
+    with pytest.raises(TopologyError, match=r"\./both.py:\w+ beside the main file, or \./team/both.py"):
+        load(folder, f"include: team/t.yaml\n{NODES}", team__t_yaml=f"vars: {{kind: './both.py:Worker'}}\n{line}")
+
+
+def test_an_absolute_path_from_a_variable_stays_as_it_is_in_an_included_file(folder: Path) -> None:
+    (folder / "team").mkdir()
+    (folder / "a.env").touch()
+    main = f"include: team/t.yaml\nvars: {{file: {folder}/a.env}}\n{NODES}"
+
+    assert load(folder, main, team__t_yaml="env_file: '${file}'").env.files == (f"{folder}/a.env",)

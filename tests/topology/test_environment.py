@@ -10,6 +10,7 @@ import pytest
 
 from zactor.cli.environment import renewed
 from zactor.errors import UserError
+from zactor.launchers.releases.kept_topology import with_secrets, without_secrets
 from zactor.topology import read
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.environment import Environments
@@ -154,6 +155,14 @@ def test_a_restart_reads_the_files_of_its_nodes_again(folder: Path, monkeypatch:
 
     (folder / ".env").write_text("A=2${OUTER}")
     assert [(each.name, each.environment) for each in renewed(topology, ["a"])] == [("a", {"A": "2out"})]
+
+    monkeypatch.setenv("OUTER", "new")
+    rotated = topology.with_processes([*renewed(topology, ["a"]), topology.processes[1]])
+    monkeypatch.delenv("OUTER")
+    (folder / ".env").write_text("A=3${OUTER}")
+    assert [each.environment for each in renewed(rotated, ["a", "b"])] == [{"A": "3new"}, {"A": "3out"}]
+    assert "new" not in repr(without_secrets(rotated).processes)
+    assert with_secrets(without_secrets(rotated), rotated).processes[0].environment == {"A": "3new"}
 
     (folder / ".env").unlink()
     with pytest.raises(UserError, match="nothing was done: there is no file"):

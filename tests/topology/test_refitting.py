@@ -35,6 +35,7 @@ class Shop(Actor):
     maybe: str | None = None
     either: int | str = 0
     count: int = 0
+    loose: str | list[str] = ""
     tags: list[str] = []
     account: Account = Account()
     mail: Mail = Mail()
@@ -63,7 +64,25 @@ def shop(settings: str = "", more: str = "") -> str:
     return f"name: t\nnodes: {{shop: {{kind: './refitted.py:Shop', settings: {{{settings}}}}}}}\n{more}"
 
 
-@pytest.mark.parametrize("word", ["20270104", "007", "1.10", "1e3", "0x1F", "+5", "True", "null", "~", ""])
+@pytest.mark.parametrize(
+    "word",
+    [
+        "20270104",
+        "007",
+        "1.10",
+        "1e3",
+        "0x1F",
+        "+5",
+        "True",
+        "null",
+        "~",
+        "",
+        '{"lang": "en"}',
+        "[a, 01]",
+        "{name} is [here",
+        "[INFO] x",
+    ],
+)
 def test_a_word_of_an_override_stays_a_text_for_a_text(folder: Path, word: str) -> None:
     direct = load(folder, shop(), f"shop.release={word}")
     by_variable = load(folder, shop("release: '${v}'", "vars: {v: x}"), f"v={word}")
@@ -98,20 +117,44 @@ def test_the_environment_overrides_in_the_same_way_and_gets_the_digits(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ZACTOR_SET", "v=007")
-    text = shop("release: '${v}', count: '${v}', maybe: 'r${v}'", "vars: {v: x}\nenv: {V: '${v}'}\ntry: ['${v}']")
+    text = shop("release: '${v}', count: '${v}'", "vars: {v: x}\nenv: {V: '${v}'}\ntry: ['${v}']")
 
     topology = load(folder, text)
 
-    assert topology.nodes["shop"].settings == {"release": "007", "count": 7, "maybe": "r7"}
+    assert topology.nodes["shop"].settings == {"release": "007", "count": 7}
     assert (topology.env.values, topology.try_) == ({"V": "007"}, ("007",))
-    assert ["quote it" in each for each in topology.notices] == [True]
 
 
-@pytest.mark.parametrize(("written", "text"), [("True", "true"), ("0x10", "16"), ("1.10", "1.10")])
-def test_other_words_reach_the_environment_by_their_value(folder: Path, written: str, text: str) -> None:
-    topology = load(folder, shop("release: x", "vars: {v: x}\nenv: {V: '${v}'}"), f"v={written}")
+@pytest.mark.parametrize("word", ["42", "1.10", "true", "'0042'"])
+def test_a_variable_is_filled_in_as_it_was_written(folder: Path, word: str) -> None:
+    topology = load(folder, shop("release: '${v}', maybe: 'r${v}'", f"vars: {{v: {word}}}\nenv: {{V: '${{v}}'}}"))
 
+    text = word.strip("'")
+    assert topology.nodes["shop"].settings == {"release": text, "maybe": f"r{text}"}
     assert topology.env.values == {"V": text}
+
+
+@pytest.mark.parametrize(("word", "read_as"), [("0042", "42"), ("True", "true"), ("0x10", "16"), ("1e3", "1000.0")])
+@pytest.mark.parametrize("is_override", [False, True])
+def test_a_variable_that_yaml_changes_is_refused_within_a_text(folder: Path, word, read_as, is_override) -> None:
+    text = shop("release: 'exports/${v}'", f"vars: {{v: {'x' if is_override else word}}}")
+
+    with pytest.raises(TopologyError, match=f'settings.release: .*"{word}" or {read_as}'):
+        load(folder, text, *[f"v={word}"] * is_override)
+
+
+@pytest.mark.parametrize(("settings", "more"), [("pin: 'x${v}'", ""), ("release: x", "env: {V: '${v}'}")])
+def test_that_refusal_shows_no_value_that_may_be_secret(folder: Path, settings: str, more: str) -> None:
+    with pytest.raises(TopologyError, match="otherwise than it is written") as raised:
+        load(folder, shop(settings, f"vars: {{v: 0987654}}\n{more}"))
+
+    assert "987654" not in str(raised.value)
+
+
+@pytest.mark.parametrize("override", ["tags=[a, b", "account={user: a", "pin={env: PIN", "loose=[a"])
+def test_an_override_that_is_no_yaml_is_refused_unless_only_a_text_can_be_meant(folder: Path, override: str) -> None:
+    with pytest.raises(TopologyError, match="this is not YAML"):
+        load(folder, shop(), f"shop.{override}")
 
 
 def test_a_number_in_the_file_is_still_refused_for_a_text(folder: Path) -> None:
@@ -119,44 +162,35 @@ def test_a_number_in_the_file_is_still_refused_for_a_text(folder: Path) -> None:
         load(folder, shop("release: 007"))
 
 
+@pytest.mark.parametrize("existing", [[], ["a.pem"], ["edge/a.pem"], ["a.pem", "edge/a.pem"]])
 @pytest.mark.parametrize(
-    ("existing", "expected", "notices"),
+    "included",
     [
-        (["edge/deep/a.pem"], "edge/deep/a.pem", 0),
-        (["a.pem"], "a.pem", 0),
-        ([], "a.pem", 0),
-        (["a.pem", "edge/deep/a.pem"], "a.pem", 4),
+        "nodes: {shop: {settings: {file: a.pem}}}",
+        "nodes: {shop: {settings: {files: {x: [/b.pem, a.pem]}}}}",
+        "nodes: {shop: {settings: {account: {key: '${v}'}}}}\nvars: {v: a.pem}",
+        "sim: {workload: '../refitted.py:Buyer', settings: {file: a.pem}}",
     ],
 )
-def test_a_path_of_an_included_file_is_beside_it_unless_it_is_beside_the_main_file(
-    folder: Path, existing: list[str], expected: str, notices: int
-) -> None:
-    (folder / "edge/deep").mkdir(parents=True)
+def test_a_relative_path_of_an_included_file_is_refused_whichever_files_exist(folder: Path, included, existing) -> None:
+    (folder / "edge").mkdir()
     for name in existing:
         (folder / name).touch()
-    settings = "{file: &same a.pem, release: *same, files: {x: [*same, /a.pem]}, account: {key: a.pem}}"
-    (folder / "edge/deep/inner.yaml").write_text(
-        f"nodes: {{shop: {{settings: {settings}}}}}\nsim: {{settings: {{file: a.pem}}}}"
-    )
-    (folder / "edge/outer.yaml").write_text("include: deep/inner.yaml")
+    (folder / "edge/inner.yaml").write_text(included)
 
-    topology = load(folder, shop("", "include: edge/outer.yaml\nsim: {workload: './refitted.py:Buyer'}"))
-
-    assert topology.nodes["shop"].settings == {
-        "file": expected,
-        "release": "a.pem",
-        "files": {"x": [expected, "/a.pem"]},
-        "account": {"key": expected},
-    }
-    assert (topology.sim.settings, len(topology.notices)) == ({"file": expected}, notices)
+    with pytest.raises(TopologyError, match=r"a\.pem beside the main file, or edge/a\.pem beside the included"):
+        load(folder, shop("", "include: edge/inner.yaml"))
 
 
-def test_a_path_that_moves_to_the_folder_of_another_topology_gets_a_notice(folder: Path) -> None:
-    (folder / "live/.zactor").mkdir(parents=True)
-    (folder / "live/orders.db").touch()
-    (folder / "live/shop.yaml").write_text("nodes: {shop: {settings: {file: orders.db}}}")
+def test_a_path_that_the_main_file_gives_is_beside_it_unless_it_has_meant_another_file(folder: Path) -> None:
+    (folder / "edge").mkdir()
+    settings = "{file: a.pem, release: a.pem, files: {x: [/a.pem, '${v}']}}"
+    (folder / "edge/inner.yaml").write_text(f"nodes: {{shop: {{settings: {settings}}}}}")
+    text = shop("file: edge/a.pem", "include: edge/inner.yaml\nvars: {v: b.pem}")
 
-    topology = load(folder, shop("", "include: live/shop.yaml"))
+    found = load(folder, text).nodes["shop"].settings
 
-    [notice] = topology.notices
-    assert "refers to live/orders.db, in a folder where another topology has run" in str(notice)
+    assert found == {"file": "edge/a.pem", "release": "a.pem", "files": {"x": ["/a.pem", "b.pem"]}}
+    (folder / "edge/b.pem").touch()
+    with pytest.raises(TopologyError, match=r"or edge/b\.pem"):
+        load(folder, text)

@@ -1,4 +1,4 @@
-"""Checks the options in the `class` line of an actor, and notices one that stands in the body of the class instead."""
+"""Checks the options in the `class` line of an actor, and refuses one that stands in the body of the class instead."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from zactor.classes.methods import classes_of
 from zactor.introspection.bytecode import code_of, uses_of
-from zactor.values.class_options import unknown_option, warn_of_option_in_body
+from zactor.values.class_options import option_in_body, unknown_option
 
 DURABLE_OPTIONS = ("keyed", "version", "snapshot_bytes", "feed_items")
 """The options that a class may have beside `durable=True`."""
@@ -23,8 +23,9 @@ def refused_option(kind: type, options: Iterable[str]) -> TypeError | None:
 
 
 def check_body(kind: type, durability: Any) -> None:
-    """Warn of `durable = True` and the like in the body of a class, where no method uses that attribute.
+    """Raise TypeError for `durable = True` and the like in the body of a class.
 
+    A number or a setting with such a name is the user's own if a method uses it.
     `durability` has the options that the class really has, and is None for a plain class.
     """
     found = {name: inspect.getattr_static(kind, name, None) for name in ("durable", *DURABLE_OPTIONS)}
@@ -36,9 +37,10 @@ def check_body(kind: type, durability: Any) -> None:
             if found[name].__class__ is int and found[name] != getattr(durability, name):
                 idle[name] = found[name]
     for name, value in idle.items():
-        if not _is_used(kind, name):
+        is_setting = any(name in inspect.get_annotations(owner) for owner in classes_of(kind))
+        if (value is True and not is_setting) or not _is_used(kind, name):
             base = kind.__bases__[0].__name__
-            warn_of_option_in_body(kind, name, value, base if name == "durable" else f"{base}, durable=True")
+            raise option_in_body(kind, name, value, base if name == "durable" else f"{base}, durable=True")
 
 
 def _is_used(kind: type, name: str) -> bool:

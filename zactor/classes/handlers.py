@@ -497,7 +497,7 @@ def _limits(where: str, options: _HandlerOptions) -> tuple[int, int, int]:
 
 
 def _mode(where: str, method: ClassMethod, concurrency: int, *, interleave: bool) -> int:
-    check_flag(method.owner, f"{method.owner.__name__}.{method.name}", "interleave", interleave)
+    check_flag(f"{method.owner.__name__}.{method.name}", "interleave", interleave)
     if method.is_async:
         return INTERLEAVED if interleave or concurrency else ASYNC
     if concurrency:
@@ -514,7 +514,7 @@ def _checked_shield(method: ClassMethod, shield: bool | None) -> bool | None:
     """Return a handler's option `shield`. Raises TypeError if the handler cannot have it."""
     if shield is None:
         return None
-    check_flag(method.owner, f"{method.owner.__name__}.{method.name}", "shield", shield)
+    check_flag(f"{method.owner.__name__}.{method.name}", "shield", shield)
     if shield and method.yields:
         raise TypeError(
             f"{method.where} has shield=True, but a streaming handler is always cancelled when the caller stops "

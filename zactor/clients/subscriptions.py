@@ -22,7 +22,7 @@ from zactor.kernel.interface import RuntimeKernel
 from zactor.kernel.topics.missed import MissedCount
 from zactor.kernel.topics.subscribing import SubscriptionFeed
 from zactor.message import Message, bulk_fields, decoder
-from zactor.topics import PATTERN_LENGTH_MAX, interest_in
+from zactor.topics import PATTERN_LENGTH_MAX, foreign_wildcard, interest_in
 
 M = TypeVar("M", bound=Message[Any])
 
@@ -53,6 +53,8 @@ class AsyncSubscription(Generic[M]):
                 "cannot subscribe, because the argument `key` is too long: a key pattern may have at most "
                 f"{PATTERN_LENGTH_MAX} characters, not {len(key)}"
             )
+        if problem := foreign_wildcard(key):
+            raise UserError(f"cannot subscribe: {problem}")
         if key != "*" and not hasattr(kind, "key"):
             raise UserError(f"cannot filter the subscription by the key {key!r}: {kind.__name__} has no field `key`")
         self._publishers = publishers

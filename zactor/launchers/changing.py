@@ -253,7 +253,8 @@ class Changing:
         adopt = self._adopt if only is None else self._adopt & only
         consent = Consent(tuple(sorted(self._discard & known)), tuple(sorted(adopt)))
         starting = {change.node for change in changes if change.sign in "+~"}
-        state = await custodian.plan(topology, Wish(consent, self._up, starting, self._going), run.away)
+        new = topology.nodes.keys() - run.topology.nodes.keys() - set(map(node_name, self._discard))
+        state = await custodian.plan(topology, Wish(consent, self._up, starting, self._going, new), run.away)
         stops = state.stops(custodian.memory)
         running = placed(run.topology)
         there = placed(topology)

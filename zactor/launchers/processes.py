@@ -348,7 +348,8 @@ class Processes:
                 given = {each.name: each for each in process.instances if each.name not in going}
                 instances = tuple(_renewed(each, given.get(each.name, each)) for each in member.process.instances)
                 environment = process.environment if member.runs_only(given) else member.process.environment
-                member.install(msgspec.structs.replace(member.process, instances=instances, environment=environment))
+                changes = {"instances": instances, "environment": environment, "taken": process.taken}
+                member.install(msgspec.structs.replace(member.process, **changes))
         self._note_processes()
 
     def _install_process(self, member: LaunchedProcess, process: Process) -> None:

@@ -3,7 +3,7 @@
 The folder of each file is added to `sys.path`, and a process has only one module of a name. So if two folders have a
 `rates.py`, the second file gets the `rates` of the first file, although it would get its own in a separate process.
 Renaming the second module would change the names of its messages and of its stored classes. So such a placement is
-refused if the file uses a name in which the two modules differ, and else gets a warning.
+refused. Equal sources are no excuse, since a module may read the files beside it, and has state.
 
 The sources are read and not run, since an import within a handler counts, too.
 """
@@ -20,7 +20,6 @@ from typing import NamedTuple
 
 from zactor.plugins import import_path, kept_code, main_file, registry
 from zactor.plugins.import_scan import imports_in
-from zactor.plugins.module_differences import uses_a_difference
 from zactor.plugins.module_names import folders_for, module_names
 
 Folders = tuple[Path, ...]
@@ -32,13 +31,6 @@ class UsersFile(NamedTuple):
     path: Path
     module: str
     folders: Folders
-
-
-class Clash(NamedTuple):
-    """An import that gets another module than its own. `is_harmful`: the two differ in something that is used."""
-
-    text: str
-    is_harmful: bool
 
 
 class _Import(NamedTuple):
@@ -67,37 +59,20 @@ def folders_of(files: Iterable[UsersFile], before: Iterable[Path] = ()) -> Folde
     return tuple(dict.fromkeys([*before, *(folder for file in files for folder in file.folders)]))
 
 
-def clash(file: UsersFile, folders: Folders) -> Clash | None:
-    """Return the worst import of a file that gets another module from `folders` than from the file's own folders."""
+def clash(file: UsersFile, folders: Folders) -> str:
+    """Describe an import of a file that gets another module from `folders` than from its own folders; or ""."""
     if folders[: len(file.folders)] == file.folders:  # its own folders are searched first
-        return None
+        return ""
     counts = Counter(name for folder in folders for name in _names_in(folder))
     if all(counts[name] < 2 for folder in file.folders for name in _names_in(folder)):
-        return None
-    return max(_clashes(file, folders), key=lambda each: each.is_harmful, default=None)
-
-
-def _clashes(file: UsersFile, folders: Folders) -> Iterator[Clash]:
-    compared: set[tuple[Path, str]] = set()  # a file may import many names of one module
+        return ""
     for each in _imports_from(file):
-        own = _files_for(each.name, file.folders)
         got = _files_for(each.name, folders)
-        for name, path in own.items():
-            if (each.file, name) in compared:
-                continue
-            compared.add((each.file, name))
-            if _is_same(path, got.get(name)) or _is_installed(name):
-                continue
-            other = got.get(name) or next(iter(got.values()), "nothing")
-            text = f"{each.file}:{each.line} imports {name}, and would get {other} in the place of {path}"
-            yield Clash(text, name not in got or _is_harmful(each.file, path, got[name]))
-
-
-def _is_harmful(importer: Path, own: Path, other: Path) -> bool:
-    try:
-        return uses_a_difference(*map(kept_code.read_bytes, (importer, own, other)))
-    except OSError:
-        return True
+        for name, path in _files_for(each.name, file.folders).items():
+            if not (name in got and kept_code.is_same(path, got[name])) and not _is_installed(name):
+                other = got.get(name) or next(iter(got.values()), "nothing")
+                return f"{each.file}:{each.line} imports {name}, and would get {other} in the place of {path}"
+    return ""
 
 
 def borrowed(file: UsersFile, folders: Folders, others: Folders) -> str:
@@ -114,13 +89,13 @@ def borrowed(file: UsersFile, folders: Folders, others: Folders) -> str:
     return ""
 
 
-def hidden(file: UsersFile) -> Iterator[str]:
+def hidden(file: UsersFile, *, is_inline: bool) -> Iterator[str]:
     """Describe each module in a file's own folders that the file imports in vain, since an installed one hides it."""
     # Within a package, `logging.py` is imported by its full name, and so is not meant by `import logging`.
     folders = [each for each in file.folders if "." not in file.module or not kept_code.is_file(each / "__init__.py")]
     is_script = main_file.script_at(file.path) is not None
     names = {name for folder in folders for name in _names_in(folder)}
-    texts = {name: hiding(name, folders, is_kept_in_nodes=not is_script) for name in names}
+    texts = {name: hiding(name, folders, is_kept_in_nodes=not (is_script or is_inline)) for name in names}
     if not any(texts.values()):  # so no source has to be parsed
         return
     for each in _imports_from(file):
@@ -138,7 +113,7 @@ def hiding(top: str, folders: Sequence[Path], *, is_kept_in_nodes: bool = False)
     if own is None or not origin or kept_code.is_same(own, origin):
         return ""
     if is_kept_in_nodes and import_path.is_of_program_alone(origin):
-        return f"imports {top} from {origin} in this program, but from {own} in a process of its own"
+        return ""
     return f"imports {top} from {origin}, and not from {own}"
 
 
@@ -205,17 +180,6 @@ def _names_in(folder: Path) -> set[str]:
     """Return the names under which something in a folder might be imported."""
     names = {name.removesuffix(".py") for name in kept_code.names_in(folder)}
     return {name for name in names if name.isidentifier() and not name.startswith("__")}
-
-
-def _is_same(own: Path, other: Path | None) -> bool:
-    """Return whether it makes no difference which of two files is imported."""
-    if other is None or own == other:
-        return own == other
-    try:
-        source = kept_code.read_bytes(own)  # equal sources may still differ by `__file__`, which finds other files
-        return kept_code.is_same(own, other) or (source == kept_code.read_bytes(other) and b"__file__" not in source)
-    except OSError:
-        return False
 
 
 def _is_installed(name: str) -> bool:

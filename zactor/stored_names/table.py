@@ -149,9 +149,7 @@ PLACES = {
         " speakers stalls stamps telemetry vitals watchdog"
     ),
     ("zactor.live.net", "zactor.live.net"): "curve ipc tcp_monitor zmtp",
-    ("zactor.plugins", "zactor.plugins"): (
-        "apart clashes import_path import_scan kept_code libraries module_differences registry"
-    ),
+    ("zactor.plugins", "zactor.plugins"): "apart clashes import_path import_scan kept_code libraries registry",
     ("zactor.recording", "zactor.recording"): (
         "boundlogs entities extract fields file handlers machines objects scan search values vitals"
     ),

@@ -48,7 +48,7 @@ from zactor.testing.stateful_nodes import staged_entities
 from zactor.testing.story import StageStory
 from zactor.testing.unasked import FailureKind, UnaskedFailures
 from zactor.testing.worlds import StageBackend, VirtualBackend, exits_raised
-from zactor.topics import Interest, Interests
+from zactor.topics import Interest, Interests, foreign_wildcard
 from zactor.topology.model import Instance, Process
 from zactor.topology.read import load
 from zactor.units import TimeSpan, to_ns, to_seconds
@@ -272,6 +272,8 @@ class Stage(RunCalls):
                 f"{name} is keyed (it has one actor per key), so it cannot subscribe; let a plain actor subscribe and "
                 "forward the messages"
             )
+        if problem := foreign_wildcard(key):
+            raise ValueError(problem)
         for own in self._instances_of(name):
             wanted = self._subscriptions.setdefault(own, {})
             for each in self._instances_of(publisher):

@@ -128,7 +128,7 @@ def check_settings(
     JSON.
     """
     if (written := tree.follow(*path)) is not None:
-        refit_settings(kind, settings, written, report)
+        refit_settings(kind, settings, written, (within, *path), report)
     _converted, problems = convert_settings(kind, settings)
     for problem in problems:
         steps = (*path, *problem.path)

@@ -78,6 +78,7 @@ class Diagnostics:
     def __init__(self, file: str, text: str) -> None:
         self.file = file
         self.notices: list[str] = []
+        self._quoting: set[tuple[Position, str]] = set()
         """Remarks for the user that are no errors."""
         self._lines: dict[str, list[str]] = {}
         self._found: dict[tuple[Position, str], Diagnostic] = {}
@@ -121,6 +122,11 @@ class Diagnostics:
         diagnostic = Diagnostic(at.file or self.file, at.line, at.column, path, message, hint, self.line(at))
         self._found.setdefault((at, path), diagnostic)
 
+    def add_about_value(self, at: Position, path: str, message: str, quote: str) -> None:
+        """Add an error whose end `quote` shows the value at `at`. It is left out if that line may have a secret."""
+        self._quoting.add((at, path))
+        self.add(at, path, message, quote)
+
     def add_notice(self, at: Position, message: str) -> None:
         """Add a sentence about a place that the user should change, although the file works."""
         self.notices.append(f"{at.file or self.file}:{at.line}: {message}")
@@ -131,6 +137,9 @@ class Diagnostics:
             files = list(self._lines)
             places = sorted(self._found, key=lambda place: (files.index(place[0].file), place))
             secrets = {file: self._blanking.spans(written) for file, written in self._written.items()}
+            for at, path in self._quoting:
+                if secrets.get(at.file, {}).get(at.line):
+                    self._found[at, path] = msgspec.structs.replace(self._found[at, path], hint="")
             raise TopologyError(
                 tuple(_blanked(self._found[at, path], secrets.get(at.file, {}).get(at.line, [])) for at, path in places)
             )

@@ -16,9 +16,10 @@ from typing import NamedTuple
 import msgspec
 
 from zactor.errors import UserError
+from zactor.topology.compose import OPTION, VARIABLE, check_reading
 from zactor.topology.diagnostics import Diagnostics
 from zactor.topology.model import Env, NodeSpec, Process, path_in
-from zactor.topology.source import SourceTree, scalar
+from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 from zactor.tracing.variables import SETUP
 from zactor.values.text import join, read_text, readable, word
@@ -30,7 +31,6 @@ VARIABLE_SIZE_MAX = 128 * 1024 - 1
 """Most bytes of `NAME=value`. Linux starts no subprocess with a longer variable (MAX_ARG_STRLEN)."""
 
 _NAME = re.compile(r"[^\s=\0]+")
-_PLAIN = re.compile(r"[\w.+-]+")
 _REFERENCE = re.compile(r"\$\{(\w+)(?::-([^}]*))?\}")
 
 
@@ -76,28 +76,21 @@ class EnvReader:
             return {}
         variables = {}
         for name, entry in list(tree.value.items()):
-            if entry.value is None or isinstance(entry.value, list | dict):
+            if entry.value is None or (isinstance(entry.value, list | dict) and entry.written is None):
                 hint = '; write "" for an empty one' if entry.value is None else ""
                 self._report.add(entry.at, join(path, name), f"expected a text, found {word(entry.value)}", hint)
                 continue
-            text = self._as_written(entry)
+            text = entry.value if isinstance(entry.value, str) else entry.word or entry.written or ""
+            # Version 0.9.0 has kept the digits of an override, and no other word of a variable.
+            is_kept = entry.origin is None or (entry.origin in (OPTION, VARIABLE) and text.isdecimal())
+            if not is_kept:
+                check_reading(entry, "this variable", entry.at, join(path, name), self._report)
             if wrong := _wrong(name, text):
                 self._report.add(tree.keys[name], join(path, name), wrong)
                 continue
             variables[name] = text
             tree.value[name] = SourceTree(text, entry.at)  # the tree becomes the topology's text
         return variables
-
-    def _as_written(self, tree: SourceTree) -> str:
-        """Return a value as a text. A number keeps its digits: `007`, `1.10`."""
-        if isinstance(tree.value, str):
-            return tree.value
-        if tree.written is not None and tree.written.isdecimal():  # programs rely on `true` for the override `True`
-            return tree.written
-        found = _PLAIN.match(self._report.line(tree.at), tree.at.column - 1)
-        if found is not None and scalar(found[0], self._report, tree.at).value == tree.value:
-            return found[0]
-        return word(tree.value) if isinstance(tree.value, bool) else str(tree.value)  # it came from a variable
 
     def _files(self, tree: SourceTree, path: str) -> tuple[str, ...]:
         files = []

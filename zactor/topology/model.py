@@ -336,6 +336,8 @@ class Process(msgspec.Struct, frozen=True):
     reload: Reload | msgspec.UnsetType = msgspec.UNSET
     import_path: ImportPath | msgspec.UnsetType = msgspec.UNSET
     """The `sys.path` of the program that has launched the topology. Unset under `zactor up`, and on other hosts."""
+    taken: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+    """The values of `Topology.taken` that a restart has replaced for this process. They may be secret."""
 
     @property
     def instance_names(self) -> list[str]:

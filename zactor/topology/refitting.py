@@ -1,14 +1,14 @@
 """Corrects the settings whose meaning depends on their type, which is not known while the files are composed.
 
-- A word of an override is read as YAML, so `--set shop.release=007` gives a number. If the setting takes no such value
-  but takes the word, it gets the word.
-- A `Path` in an included file is relative to that file, but nodes run in the folder of the main file. A topology may
-  give the path from that folder, also for files that do not exist yet. So a path is moved only if it exists
-  beside the included file, and not beside the main file.
+- An override or a variable is read as YAML, so `--set shop.release=007` gives a number. If the setting takes no such
+  value but takes the source as a text, it gets that text.
+- Nodes run in the folder of the main file. So a relative `Path` in an included file of another folder may mean a file
+  that the topologies share, or one that each has for itself. Nothing tells which, and so it is refused.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -18,77 +18,82 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.topology.compose import OPTION, VARIABLE
-from zactor.topology.diagnostics import Diagnostics, Position, word
-from zactor.topology.secrets import type_at
+from zactor.topology import source
+from zactor.topology.compose import OPTION, VARIABLE, two_readings
+from zactor.topology.diagnostics import Diagnostics, join
+from zactor.topology.secrets import Steps, type_at
 from zactor.topology.source import SourceTree
-from zactor.values.shapes import arms_of, bare
-from zactor.values.words import WrongValueError, typed
+from zactor.values.secret import holds_secret
+from zactor.values.shapes import arms_of, resolved
+from zactor.values.type_descriptions import describe_type
+from zactor.values.words import typed
 
 
-def refit_settings(kind: type[Actor], settings: dict[str, Any], tree: SourceTree, report: Diagnostics) -> None:
+def refit_settings(
+    kind: type[Actor], settings: dict[str, Any], tree: SourceTree, path: Steps, report: Diagnostics
+) -> None:
     """Correct a kind's settings in place: in `settings`, and in their `tree`, which becomes the topology's text."""
     for name, setting in describe(kind).settings.items():
         if name in settings:
             fits = partial(_takes, [setting.type], settings[name])
-            _refit([setting.type], settings, tree, name, report, fits)
+            _refit([setting.type], settings, tree, (*path, name), report, fits)
 
 
 def _refit(
-    types: list[Any], values: Any, parent: SourceTree, step: str | int, report: Diagnostics, fits: Callable[[], bool]
+    types: list[Any], values: Any, parent: SourceTree, path: Steps, report: Diagnostics, fits: Callable[[], bool]
 ) -> None:
-    """Correct `values[step]`, which may have any of these types, and all of its parts.
+    """Correct the item of `values` at the end of `path`, which may have any of these types, and all of its parts.
 
     `fits` returns whether the whole setting is valid. A model's validator may take what the field's type refuses.
     """
+    step = path[-1]
     value = values[step]
     tree = parent.get(step)
     if tree is None or not types:
         return
-    if isinstance(value, list | dict):
+    if isinstance(value, list | dict) and (tree.written is None or not _is_only_text(types)):
         for inner in range(len(value)) if isinstance(value, list) else value:
             found = (type_at(arm, inner) for arm in _arms_in(types))
-            _refit([each for each in found if each is not None], value, tree, inner, report, fits)
+            _refit([each for each in found if each is not None], value, tree, (*path, inner), report, fits)
         return
+    if isinstance(value, str) and tree.written is not None and tree.word is None and not _is_only_text(types):
+        source.parse(value, report, tree.at.file, tree.at, tuple(map(str, path)))  # says why the override is no YAML
     if tree.written is not None and not _takes(types, value) and _takes(types, tree.written) and not fits():
         values[step] = tree.written
-    if isinstance(values[step], str) and any(
-        isinstance(arm, type) and issubclass(arm, Path) for arm in _arms_in(types)
-    ):
-        values[step] = _from_main_folder(values[step], tree.at, report)
-    if values[step] is not value:
         entries: Any = parent.value
-        entries[step] = msgspec.structs.replace(tree, value=values[step])  # an alias may share the old tree
+        entries[step] = msgspec.structs.replace(tree, value=tree.written)  # an alias may share the old tree
+    is_path = any(isinstance(arm, type) and issubclass(arm, Path) for arm in _arms_in(types))
+    if is_path and isinstance(values[step], str) and (problem := _doubt_about(values[step], tree, report)):
+        report.add(tree.at, join("", *path), problem)
+
+
+def _is_only_text(types: list[Any]) -> bool:
+    """Return whether these types take a text, but no list and no mapping, and are no secret."""
+    arms = [describe_type(arm) for arm in _arms_in(types)]
+    return all(arm.sort in ("single", "literal", "enum") and not holds_secret(arm.own) for arm in arms)
 
 
 def _arms_in(types: list[Any]) -> Iterator[Any]:
-    return (bare(arm) for each in types for arm in arms_of(bare(each)))
+    return (resolved(arm) for each in types for arm in arms_of(resolved(each)))
 
 
 def _takes(types: list[Any], value: Any) -> bool:
     for each in types:
-        try:
+        with contextlib.suppress(Exception):  # also of a validator, which `convert_settings` reports
             typed(value, each)
-        except WrongValueError:
-            continue
-        return True
+            return True
     return False
 
 
-def _from_main_folder(name: str, at: Position, report: Diagnostics) -> str:
-    """Return the path that leads from the main file's folder to the file that `name` means at this place."""
-    if at.file in ("", OPTION, VARIABLE) or name[:1] in ("", "/", "~"):
-        return name
+def _doubt_about(name: str, tree: SourceTree, report: Diagnostics) -> str:
+    """Return why a path that is written at the place of `tree` may mean two files, or ""."""
+    main = ("", OPTION, VARIABLE)
+    if tree.at.file in main or name[:1] in ("", "/", "~"):
+        return ""
     folder = Path(report.file).parent
-    moved = os.path.relpath(Path(at.file).parent / name, folder)
-    if not os.path.exists(folder / moved):
-        return name
-    if not os.path.exists(folder / name):
-        if os.path.isdir(Path(at.file).parent / ".zactor"):  # its nodes may have made the file, and may use it now
-            fix = "if this topology needs a file of its own, give the setting in the main file"
-            report.add_notice(at, f"{word(name)} refers to {moved}, in a folder where another topology has run; {fix}")
-        return moved
-    if not os.path.samefile(folder / name, folder / moved):
-        fix = f"to use the one beside this included file, write {moved}"
-        report.add_notice(at, f"{word(name)} refers to the path in the main topology's folder; {fix}")
-    return name
+    moved = os.path.relpath(Path(tree.at.file).parent / name, folder)
+    if os.path.abspath(folder / moved) == os.path.abspath(folder / name):
+        return ""
+    if tree.origin in main:  # the main file has given the path; version 0.9.0 has preferred a file that exists
+        return two_readings(name, moved) if os.path.exists(folder / moved) and not os.path.exists(folder / name) else ""
+    return two_readings(name, moved)

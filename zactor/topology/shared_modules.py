@@ -1,7 +1,6 @@
 """Finds the placements in which an import of a user's file would get another module than in a process of its own.
 
-Such a placement is refused if the file uses something in which the two modules differ, and else gets a warning.
-An import that gets an installed module in place of the user's own has always done so, and only gets a warning.
+Such a placement is refused. So is an import that gets an installed module in place of the user's own.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zactor.errors import UserError, warn_user
+from zactor.errors import UserError
 from zactor.plugins import clashes, registry
 from zactor.plugins.clashes import UsersFile
 from zactor.topology.diagnostics import Diagnostics, join
@@ -25,7 +24,7 @@ _checked: dict[tuple[tuple[str, ...], str], tuple[Path, ...]] = {}
 """The results of `check_here`: by a node's files and folder, the added import folders with which the check passed."""
 
 
-def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagnostics) -> None:
+def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagnostics, *, is_inline: bool) -> None:
     """Report each node whose imports depend on the other nodes of its process. `tree` is the mapping `nodes`."""
     first = {each.node: each for process in processes for each in process.instances}
     files = {node: files_of(instance) for node, instance in first.items()}
@@ -37,39 +36,30 @@ def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagno
         for node, file in [(each, one) for each in nodes for one in files[each]]:
             place = (tree.place(node, "kind"), join("nodes", node, "kind"))
             if clash := clashes.clash(file, folders):
-                text = f"{clash.text}, since process {process.name} cannot have two modules with the same name; {_FIX}"
-                if clash.is_harmful:
-                    report.add(*place, text)
-                else:
-                    report.add_notice(tree.place(node, "kind"), text)
+                because = f"process {process.name} cannot have two modules with the same name"
+                report.add(*place, f"{clash}, since {because}; {_FIX}")
             if found := clashes.borrowed(file, folders, others):
                 report.add(
                     *place, f"{found}; add the folder's name to the import, or move the module beside the topology file"
                 )
-    _warn_of_hidden(first, files, tree, report)
-
-
-def _warn_of_hidden(
-    first: dict[str, Instance], files: dict[str, list[UsersFile]], tree: SourceTree, report: Diagnostics
-) -> None:
-    """Add a notice for each module of the user that an installed module hides."""
-    places: dict[str, str] = {}  # the first node by each text
     first_nodes = {file: name for name in reversed(files) for file in files[name]}  # reversed, so the first node wins
+    hidden = [(node, text) for file, node in first_nodes.items() for text in clashes.hidden(file, is_inline=is_inline)]
     for file, node in first_nodes.items():
-        places |= dict.fromkeys(clashes.hidden(file), node)
+        for text in clashes.hidden(file, is_inline=True):
+            if (node, text) not in hidden:  # a simulation would get the module of the program
+                report.add_notice(tree.place(node, "kind"), f"{text}, but only in this program; rename one of the two")
     for node, instance in first.items():
         if registry.is_by_class(instance.kind) and not registry.is_file(instance.kind):
             top = instance.kind.partition(":")[0].partition(".")[0]
             if text := clashes.hiding(top, [Path(instance.folder)]):
-                places.setdefault(f"the kind {instance.kind} {text}", node)
-    for text, node in places.items():
-        report.add_notice(
-            tree.place(node, "kind"), f"{text}; to use your own module, rename it, or remove the other module"
-        )
+                hidden.append((node, f"the kind {instance.kind} {text}"))
+    for node, text in hidden:
+        fix = "rename your own module, or remove the other one"
+        report.add(tree.place(node, "kind"), join("nodes", node, "kind"), f"{text}; {fix}")
 
 
 def check_here(instance: Instance) -> None:
-    """Raise `UserError`, or warn, if a node would get the modules of other files that this Python has imported.
+    """Raise `UserError` if a node would get the modules of other files that this Python has imported.
 
     A simulation runs all its processes in one Python, and the tests of a project share one, too.
     """
@@ -81,13 +71,10 @@ def check_here(instance: Instance) -> None:
     files = files_of(instance)
     for file in files:
         if clash := clashes.clash(file, clashes.folders_of(files, added)):
-            text = (
-                f"{instance.name}: {clash.text}, since both modules have the same name and would be loaded "
+            raise UserError(
+                f"{instance.name}: {clash}, since both modules have the same name and would be loaded "
                 f"into one Python process; {_FIX}"
             )
-            if clash.is_harmful:
-                raise UserError(text)
-            warn_user(text)
     _checked[key] = added
 
 

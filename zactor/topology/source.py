@@ -49,7 +49,9 @@ _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?"
 class SourceTree(msgspec.Struct, eq=False):
     """A YAML value and its place. `keys` has the places of a mapping's keys. `size` and `depth` follow aliases.
 
-    `written` is the word of an override that was read as a number, a boolean or null, since it may mean a text.
+    `word` is the source of a number, a boolean or null. `written` is the source of an override or a variable that was
+    not read as a text, since it may mean one. An override that is no YAML has its source in both `value` and `written`.
+    `origin` is the file that has given the value of a variable, if this value is nothing but that variable.
     """
 
     value: bool | float | Decimal | str | list[SourceTree] | dict[str, SourceTree] | None
@@ -58,6 +60,8 @@ class SourceTree(msgspec.Struct, eq=False):
     size: int = 1
     depth: int = 1
     written: str | None = None
+    word: str | None = None
+    origin: str | None = None
 
     def get(self, step: str | int) -> SourceTree | None:
         """Return the value under a key or an index, or None."""
@@ -252,7 +256,8 @@ class _Builder:
     def plain_word(self, text: str) -> SourceTree:
         """Return the tree of an unquoted word."""
         value = self._meaning(text)
-        return SourceTree(value, self.at, written=text if self._is_override and not isinstance(value, str) else None)
+        source = None if isinstance(value, str) else text
+        return SourceTree(value, self.at, written=source if self._is_override else None, word=source)
 
     def _meaning(self, text: str) -> bool | float | Decimal | str | None:
         """Return the value of an unquoted word by YAML's core schema: None, a boolean, a number or the text.

@@ -13,10 +13,19 @@ from zactor.kernel.versions import twin_of
 from zactor.message import Opaque
 from zactor.plugins.loaded_code import namesake
 from zactor.plugins.registry import did_you_mean
-from zactor.topics import EACH_KEY, INTERESTS_MAX, KEPT_MAX, PATTERN_LENGTH_MAX, Interest, Interests, Keep
+from zactor.topics import (
+    EACH_KEY,
+    INTERESTS_MAX,
+    KEPT_MAX,
+    PATTERN_LENGTH_MAX,
+    Interest,
+    Interests,
+    Keep,
+    foreign_wildcard,
+)
 from zactor.topology.diagnostics import Diagnostics, join, word
 from zactor.topology.links import complaint
-from zactor.topology.model import NodeSpec, Topology, node_name
+from zactor.topology.model import NodeSpec, node_name
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 
@@ -34,6 +43,8 @@ def read_subscribe(tree: SourceTree, path: str, report: Diagnostics) -> dict[str
     patterns = [pattern for each in found.values() for pattern in each]
     if len(patterns) > INTERESTS_MAX or any(len(pattern) > PATTERN_LENGTH_MAX for pattern in patterns):
         report.add(tree.at, path, f"expected at most {INTERESTS_MAX} patterns of {PATTERN_LENGTH_MAX} characters")
+    for problem in filter(None, map(foreign_wildcard, patterns)):
+        report.add(tree.at, path, problem)
     return found
 
 
@@ -90,18 +101,6 @@ def _errors(
             if subscriber._handlers.keys().isdisjoint((message, Opaque)):
                 text = f"{subscriber.__name__} does not handle {message.__name__} of {publisher.name}.{name}"
                 yield text, namesake(message, subscriber._handlers)
-
-
-def doubtful_patterns(topology: Topology) -> Iterator[str]:
-    """Yield a warning for each pattern of keys that has a level `#` or `+`, which are wildcards only in MQTT."""
-    for name, node in topology.nodes.items():
-        for pattern in (each for patterns in node.subscribe.values() for each in patterns):
-            levels = pattern.split("/")
-            if levels[-1] == "#" or "+" in levels:
-                meant = "/".join("*" if each in ("#", "+") else each for each in levels)
-                yield (
-                    f"{name}: `#` and `+` are not wildcards in the key {pattern!r}; to match any text, write {meant!r}"
-                )
 
 
 def subscriptions_of(node: NodeSpec, instance: str, nodes: dict[str, NodeSpec]) -> dict[str, Interests]:

@@ -1,7 +1,6 @@
-"""Errors and warnings for slips in the options of `@on` and `@method`, and of the classes of actors and messages.
+"""Errors for slips in the options of `@on` and `@method`, and of the classes of actors and messages.
 
-Python's own errors for such slips name no fix. A form that Python accepts gets only a warning, since its program may
-work as it is.
+Python's own errors for such slips name no fix. Python accepts others, which would then have no effect, or the reverse.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ import typing
 from collections.abc import Callable, Collection
 from typing import Any, TypeVar, cast
 
-from zactor.errors import place_of_caller, warn_of_class
+from zactor.errors import place_of_caller
 from zactor.values.text import did_you_mean
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -40,18 +39,18 @@ def unknown_option(what: str, name: str, known: Collection[str]) -> TypeError:
     return TypeError(f"{what} has no option {name!r}.{did_you_mean(name, known)} The options are: {', '.join(known)}.")
 
 
-def check_flag(kind: type, what: str, name: str, value: object) -> None:
-    """Warn of a text in the place of True or False, as in `durable="no"`."""
+def check_flag(what: str, name: str, value: object) -> None:
+    """Raise TypeError for a text in the place of True or False, as in `durable="no"`."""
     if isinstance(value, str) and value:
-        found = f"{what} has {name}={value!r}, but any non-empty text counts as True"
-        warn_of_class(kind, f"{place_of_caller()}{found}; write {name}=True or {name}=False")
+        found = f"{what} has {name}={value!r}, but any non-empty text would count as True"
+        raise TypeError(f"{place_of_caller()}{found}; write {name}=True or {name}=False")
 
 
-def warn_of_option_in_body(kind: type, name: str, value: object, base: str) -> None:
-    """Warn of an attribute that looks like an option of the class. `base` is the text before it in the `class` line."""
+def option_in_body(kind: type, name: str, value: object, base: str) -> TypeError:
+    """Return the error for an attribute that looks like an option. `base` is the text before it in the `class` line."""
     found = f"{kind.__name__} has the attribute `{name} = {value!r}`, which zactor does not read"
     fix = f"write class {kind.__name__}({base}, {name}={value!r}), or give the attribute another name"
-    warn_of_class(kind, f"{place_of_caller()}{found}; {fix}")
+    return TypeError(f"{place_of_caller()}{found}; {fix}")
 
 
 def checks_arguments(form: str) -> Callable[[F], F]:

@@ -23,7 +23,7 @@ from zactor.servers.http.server import ServerOptions
 from zactor.servers.request_spans import begin_http, end_http
 from zactor.servers.running import Ready
 from zactor.servers.sidecar import NO_ANSWER, Rights, SubscriptionLosses
-from zactor.topics import PATTERN_LENGTH_MAX
+from zactor.topics import PATTERN_LENGTH_MAX, foreign_wildcard
 from zactor.values.text import did_you_mean
 
 from ..catalog import MessageRoute
@@ -307,6 +307,8 @@ class WebGateway:
             raise invalid(route.name, (name[:100],), "unknown parameter; a subscription accepts only `key`")
         if len(key) > PATTERN_LENGTH_MAX:
             raise invalid(route.name, ("key",), f"a pattern of keys may have at most {PATTERN_LENGTH_MAX} characters")
+        if problem := foreign_wildcard(key):
+            raise invalid(route.name, ("key",), problem)
         if key != "*" and not route.contract.has_key:
             raise invalid(
                 route.name,

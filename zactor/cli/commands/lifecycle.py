@@ -286,7 +286,7 @@ def _with_new(running: Topology, changed: tuple[Process, ...]) -> Iterator[Proce
     for process in running.processes:
         new = renewals.get(process.name, process)
         instances = {each.name: each for each in (*process.instances, *new.instances)}
-        yield replace(process, environment=new.environment, instances=tuple(instances.values()))
+        yield replace(process, environment=new.environment, taken=new.taken, instances=tuple(instances.values()))
 
 
 def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:

@@ -562,13 +562,12 @@ def check(
     then use a temporary process.
     """
     from zactor.topology.costs import costs, differences, without_effect
-    from zactor.topology.subscriptions import doubtful_patterns
 
     topology = load_file(file)
     check_file_on_hosts(topology)
     if determinism:
         _check_determinism(topology)
-    for line in (*costs(topology), *differences(topology), *without_effect(topology), *doubtful_patterns(topology)):
+    for line in (*costs(topology), *differences(topology), *without_effect(topology)):
         typer.echo(line)
     nodes = f"{len(topology.instances)} {plural(len(topology.instances), 'node')}"
     processes = f"{len(topology.processes)} {plural(len(topology.processes), 'process', 'processes')}"

@@ -45,7 +45,8 @@ def without_secrets(topology: Topology) -> Topology:
         return settings
 
     processes = tuple(
-        replace(each, env=tuple(map(_public, each.env)), environment={}, reload=UNSET) for each in topology.processes
+        replace(each, env=tuple(map(_public, each.env)), environment={}, taken=UNSET, reload=UNSET)
+        for each in topology.processes
     )
     nodes = {name: replace(node, env=_public(node.env)) for name, node in topology.nodes.items()}
     bare = replace(topology, nodes=nodes, processes=processes, env=_public(topology.env), text="", taken={}, notices=())
@@ -145,6 +146,8 @@ class _PresentSecrets:
         self._running = running
         self._overrides = overrides
         self.environments = Environments(Path(kept.folder), None if running is None else running.taken)
+        for process in () if running is None else running.processes:
+            self.environments.taken |= process.taken or {}
 
     def with_environment(self, process: Process) -> Process:
         """Return a process with its variables."""

@@ -115,7 +115,9 @@ class StateCustodian:
         asked = [node for node, resize in found.items() if resize.going]
         guests = [name for name in going if name not in there and name not in discarded]
         first = widened(wanted, last, set(guests), asked) if asked else wanted
-        plan = plan_state(self.memory, first, Wish(consent, self.command(wanted), None, going), look)
+        before = last_run(self._home) if any(name not in there for name in records) else wanted
+        new = wanted.nodes.keys() - (before.nodes.keys() if before else ())
+        plan = plan_state(self.memory, first, Wish(consent, self.command(wanted), None, going, new), look)
         if self._is_new and not records:
             plan.notes += _former_names(self._home, wanted)
         if guests:

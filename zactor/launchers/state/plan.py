@@ -18,6 +18,7 @@ from zactor.launchers.changes import NAMES_MAX, chosen, listing
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace, place_of
 from zactor.live.stamps import hint_text, trouble_text
+from zactor.plugins.registry import is_by_class
 from zactor.storage.statefolder import DURABLE, durable_folder, is_same_kind
 from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
@@ -68,12 +69,14 @@ class Wish(msgspec.Struct, frozen=True):
     """The inputs of a plan besides the topology. `up` is the command line for messages.
 
     `starting` are the nodes that are about to start, or None for all. `going` are nodes that their kinds let go first.
+    `new` are the nodes that the last topology did not have.
     """
 
     consent: Consent
     up: str
     starting: Collection[str] | None = None
     going: Collection[str] = ()
+    new: Collection[str] = ()
 
 
 def plan_state(memory: StateMemory, wanted: Topology, wish: Wish, look: Look) -> StatePlan:
@@ -126,6 +129,7 @@ class _Planner:
                 hint = f"to finish the rename, run `up` with the topology file that has {record.becomes}"
                 self._problems.append(f"the state of {name} was being renamed to {record.becomes}; {hint}")
         self._check_renamed_durable()
+        self._check_left_behind()
         for name in self._to_check():
             self._plan_place(name, self._records[name])
         self._judge_troubles()  # after all places: a repair depends on which peers are whole
@@ -226,6 +230,27 @@ class _Planner:
             if isinstance(because := self._look(place), str):
                 needs = f"that host is needed to rename the state of {self._former[renamed[0]]}"
                 self._problems.append(f"{because}; {needs}, since its durable nodes may have stored the old name")
+
+    def _check_left_behind(self) -> None:
+        """Note a problem if a node leaves its state behind, while a new node that may be its successor starts empty."""
+        with_state = set(map(node_name, (*self._records, *self._discard)))
+        empty = [node for name, node in self._wanted.nodes.items() if name in self._wish.new and name not in with_state]
+        problems = {}
+        for name, record in self._records.items():
+            old = node_name(name)
+            is_left = record.is_active and old not in self._wanted.nodes and name not in self._wish.going
+            heir = next((node for node in empty if not node.was and _may_succeed(node, record)), None)
+            if is_left and heir is not None and not self._is_empty(name):
+                up = self._wish.up
+                can_be_said = is_free_to_rename(record, self._wanted) and not heir.sharding
+                keep = f"write `was: {old}` in {heir.name}" if can_be_said else "keep the old name"
+                if self._wanted.file.endswith(".py"):
+                    keep = f"keep the old name of its class, or write a topology file that calls the node {old}"
+                problems[old] = (
+                    f"{old} would leave its state behind, while the new node {heir.name} starts empty; if that is a "
+                    f"rename, {keep}; if {heir.name} is meant to start empty, run: {up} --discard-state {heir.name}"
+                )
+        self._problems += problems.values()
 
     # --- places
     def _to_check(self) -> list[str]:
@@ -399,6 +424,12 @@ class _Planner:
             free = [name for name in whole if is_free_to_rename(self._records[name], self._wanted)]
             was = f"; `was: {node_name(free[0])}` gives it to another node" if free else ""
             self._plan.notes.append(f"{listing(kept)}: not in the file, and the state is kept{was}")
+
+
+def _may_succeed(node: NodeSpec, record: Record) -> bool:
+    """Return whether a node may be the one that wrote a state. A user's class may have been renamed with its node."""
+    is_of_user = record.is_durable or stored_shards(record.kind) > 0 or is_by_class(record.kind)
+    return (is_of_user and is_by_class(node.kind)) or record.kind == state_kind(node)
 
 
 def stored_kind(record: Record) -> str:
