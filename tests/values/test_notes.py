@@ -214,7 +214,7 @@ class Handle:
 
 class OnlyDumped(BaseModel, arbitrary_types_allowed=True):
     handle: Handle
-    inner: Inner
+    inner: list[Inner]
     comment: str = ""
 
     @field_serializer("handle")
@@ -227,7 +227,11 @@ class OnlyDumped(BaseModel, arbitrary_types_allowed=True):
         return Handle()
 
 
-def test_a_model_that_is_stored_as_its_dump_keeps_its_set_fields() -> None:
-    came = stored.loads(stored.dumps(OnlyDumped(handle=Handle(), inner=Inner())))
+@pytest.mark.parametrize("count", range(4))
+def test_a_model_that_is_stored_as_its_dump_keeps_its_set_fields(count: int) -> None:
+    model = OnlyDumped(handle=Handle(), inner=[Inner()] * count)
+    body = encoded(packed([model] * 2, list[OnlyDumped]))
 
-    assert came.model_dump(exclude_unset=True) == {"handle": "handle", "inner": {}}
+    for came in (stored.loads(stored.dumps(model)), *read(decoder(list[OnlyDumped]), list[OnlyDumped], body)):
+        assert came.model_dump(exclude_unset=True) == {"handle": "handle", "inner": [{}] * count}
+    assert msgspec.msgpack.decode(without_notes(body)) == [model.model_dump()] * 2

@@ -31,17 +31,20 @@ _NOTES = frozenset(("set", "given", "types", "was", "dump"))
 """The keys of `StoredObject.more` that are notes."""
 
 _OBJECT = Ext(stored.TAG, b"object")
+_CLASS = Ext(stored.TAG, b"class")
 _UNREADABLE = (*UNDECODABLE, TypeError, LookupError, AttributeError)  # another process may send anything
 
 
 def may_have_notes(content: bytes) -> bool:
     """Return False if an encoded value certainly has no notes. This only searches the bytes."""
-    return b"\x06object" in content and (b"\xa5label" in content or b"\xa3set" in content or b"\xa3was" in content)
+    return stored.has_objects(content) and (b"\xa5label" in content or b"\xa3set" in content or b"\xa3was" in content)
 
 
 def own_size(content: bytes) -> int:
     """Return the bytes of an encoded value without its notes, and without those of values that it holds as bytes."""
-    if b"\x06object" not in content or not may_have_notes(content):  # most values need no further call
+    if (b"\x06object" not in content and b"\x06class" not in content) or not may_have_notes(
+        content
+    ):  # most values need no further call
         return len(content)
     return _size_of_small(content) if len(content) <= CACHED_SIZE_MAX else _size_without_notes(content)
 
@@ -84,6 +87,8 @@ class _NoteRemover:
             return {key: self._part(item) if item.__class__ in entered else item for key, item in part.items()}
         if part[0] == _OBJECT:
             part = self._object(*part[1:])
+        elif part[0] == _CLASS:
+            part = part[:4]
         return [self._part(item) if item.__class__ in entered else item for item in part]
 
     def _object(self, module: str, name: str, fields: Any, packed_more: Any) -> list[Any]:
@@ -95,8 +100,10 @@ class _NoteRemover:
 
     def _extension(self, extension: Ext) -> Any:
         content = bytes(extension.data)
-        if extension.code == DECLARED and b"\xa5types" in content:
-            tag, *_, packed_more = msgspec.msgpack.decode(content)
+        if extension.code == DECLARED and (b"\xa5types" in content or b"\xa3set" in content):
+            tag, *parts, packed_more = msgspec.msgpack.decode(content)
+            if tag == _CLASS and len(parts) == 3:  # the stored form is the dump
+                return _dump_of(content)
             if tag == _OBJECT and "types" in (more := _entries(packed_more)):
                 return msgspec.Raw(more["dump"]) if "dump" in more else _dump_of(content)
         return Ext(extension.code, self.rewritten(content))

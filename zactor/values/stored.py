@@ -9,6 +9,7 @@ extensions of `plain.py`. Every other value is an array that begins with a *tag*
     [list, items]                          also tuple, set and frozenset
     [dict, keys, values]                   also Counter and OrderedDict
     [class, module, name, fields]          an object that has only fields, a member of an enum, or a model's dump
+    [class, module, name, dump, notes]     a model's dump, and the set fields of each model within it
     [object, module, name, fields, more]   any other object: see `StoredObject`
 
 Classes and fields are found by name, so the code may change after a value was stored (`changes.py`). Reading makes
@@ -286,7 +287,7 @@ class ValueWriter:
                 plain = models.dump_of(value)
                 if same(models.from_stored_dump(kind, plain), value):
                     dump = _TAGS["class"], *self._name(kind), self._packed(plain)  # no `more`: that marks a dump
-                    return (*dump, _set_fields_in(value)) if classes.has_unset_fields(value) else dump
+                    return (*dump, {"set": _set_fields_in(value)}) if classes.has_unset_fields(value) else dump
             raise
         finally:
             self._marks_members = marked
@@ -539,7 +540,7 @@ def unpacked(value: Any, other: Callable[[Any], Any], make: Callable[[StoredObje
         stored = StoredObject(module=first, name=class_name, fields=unpacked(fields, other, make), more=more)
         if make is None:
             return fields_for_people(stored)
-        return _with_set_fields(make(stored), *optional) if optional and name == "class" else make(stored)
+        return _with_set_fields(make(stored), optional[0]["set"]) if optional and name == "class" else make(stored)
     items = _each_unpacked(first, other, make)
     if name in _SEQUENCES or name == "deque":
         if make is None:
