@@ -20,7 +20,15 @@ from typing_extensions import TypeAliasType, TypedDict
 from tests.kernel.test_layouts import read, version
 from zactor import Bulk, Secret, field
 from zactor.debug.shown import same_value
-from zactor.kernel.formats.layouts import LayoutMismatch, basic_mark, layout_of, misfit, possible_misfits, reading
+from zactor.kernel.formats.layouts import (
+    LayoutMismatch,
+    basic_mark,
+    layout_of,
+    misfit,
+    possible_misfits,
+    reading,
+    renamed_members,
+)
 from zactor.values.codec import encode
 from zactor.values.reading import LOOSE
 from zactor.values.renames import matched_names
@@ -343,3 +351,13 @@ def test_a_swapped_field_passes_only_if_a_rename_would_give_the_same(kind, value
     else:
         with pytest.raises(LayoutMismatch, match=r'field\(was="fax"\), or was="" for a new one'):
             sent(customer, before, after)
+
+
+@pytest.mark.parametrize(
+    ("after", "is_renamed"),
+    [("A X C", True), ({"A": 1, "X": 2, "B": 2, "C": 3}, False), ("A C", False), ({"A": 1, "C": 3, "X": 4}, False)],
+)
+def test_a_deploy_is_told_of_a_rename_without_an_alias(after, is_renamed: bool) -> None:
+    old, new = (layout_of(version(it=list[members(each)])) for each in ("A B C", after))
+
+    assert ["keep the old name as B = X" in each for each in renamed_members(old, new)] == [True] * is_renamed

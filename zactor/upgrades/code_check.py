@@ -11,7 +11,7 @@ import msgspec
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
 from zactor.home.folders import Home, command_name
-from zactor.kernel.formats.layouts import Layout, misfit, possible_misfits
+from zactor.kernel.formats.layouts import Layout, misfit, possible_misfits, renamed_members
 from zactor.kernel.versions import ANSWER_SUFFIX, layouts_of
 from zactor.plugins.apart import apart
 from zactor.topology.facts import KindInterface, interface_of
@@ -159,6 +159,7 @@ async def _compare_layouts(
         for wire in sorted(layouts.keys() & new.layouts.keys()):
             node, own = new.layouts[wire]
             other = Layout("", layouts[wire])
+            misfits |= dict.fromkeys(renamed_members(other, own))  # clients may have the old name, too
             for problem in _possible_misfits(topology, new, running, process, wire, other):
                 who = f"the new code and the running process {process} may not understand each other"
                 warnings.setdefault(problem, f"{who} in {_subject(wire)}: {problem}")

@@ -313,6 +313,12 @@ def possible_misfits(writer: Layout, reader: Layout) -> list[str]:
     return [] if match is None else list(dict.fromkeys(match.problems))
 
 
+def renamed_members(old: Layout, new: Layout) -> list[str]:
+    """Describe each member of an enum that has another name in a new layout, where its old name is no alias."""
+    match = _match(old, new)
+    return [] if match is None else match.renamed_members
+
+
 def _match(writer: Layout, reader: Layout) -> VersionMatch | None:
     """Compare two layouts. Return None if no difference can be known."""
     if writer.text == reader.text:

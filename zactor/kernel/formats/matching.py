@@ -76,6 +76,7 @@ class VersionMatch:
         self.problems: list[str] = []  # each reason for which the reader may refuse a value
         self.refusal = ""  # a reason for which the reader refuses all values
         self.field_refusal = ""  # the same, if it is about the names of fields
+        self.renamed_members: list[str] = []  # each member whose value has got a new name, without an alias
         mapper = self._plan(0, 0, _Place("the value"))
         for key in self._postponed:  # the list grows during the loop
             self._mappers[key] = self._new_plan(*key)
@@ -136,6 +137,12 @@ class VersionMatch:
                 value = versions.translated(theirs.members[name])
                 if value in ours.members.values() or (ours.sort == "flag" == theirs.sort and value.bit_count() != 1):
                     continue
+            takers = [other for other, value in ours.members.items() if value == theirs.members[name]]
+            if has_names and takers and theirs.members.keys().isdisjoint(takers):
+                self.renamed_members.append(
+                    f"{ours.name}.{name} is gone, and {takers[0]} has its value; if that is a rename, keep the old "
+                    f"name as {name} = {takers[0]}, and else give {takers[0]} a value of its own"
+                )
             self.problems.append(
                 f"{place.field} may be sent as {name}, which the receiver's {ours.name} does not have; "
                 "give the receiver that member first"
