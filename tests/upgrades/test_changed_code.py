@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator
+from enum import Enum
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -109,6 +110,7 @@ async def reached(_process: str) -> str:
         (LongOrder, Order, ["web"], 2, 0),
         (Order, LongOrder, ["web", "s/0", "s/1"], 0, 1),
         (LongOrder, Order, ["web", "s/0", "s/1"], 0, 0),
+        (Enum("Action", "HOLD REFUND"), Enum("Action", "HOLD CHARGE"), ["web", "s/0", "s/1"], 1, 0),
     ],
 )
 def test_new_fields_must_fit_the_processes_that_go_on_and_those_that_wait_for_their_turn(

@@ -32,6 +32,7 @@ from zactor.recording.values import LostValue
 from zactor.values.bulk import put_together
 from zactor.values.codec import OBJECTS, TYPED, decode_any, read
 from zactor.values.comparing import same
+from zactor.values.notes import without_notes
 from zactor.values.secret import blanked, hidden
 
 TEXT_LENGTH_MAX = 300
@@ -178,7 +179,7 @@ def same_value(one: bytes, other: bytes, kind: Any) -> bool:
     order.
     """
     with contextlib.suppress(*UNDECODABLE, TypeError):
-        if same(*(_without_class_notes(msgpack.decode(each)) for each in (blanked(one), other))):
+        if same(*(_without_class_notes(msgpack.decode(without_notes(each))) for each in (blanked(one), other))):
             return True
     decode = decoder(kind)
     try:
@@ -188,20 +189,17 @@ def same_value(one: bytes, other: bytes, kind: Any) -> bool:
 
 
 def _without_class_notes(plain: Any) -> Any:
-    """Return a decoded body without layouts, labels and former names. They describe classes, and are no values."""
+    """Return a decoded body without layouts and marks of members. They describe classes, and are no values."""
     match plain:
         case msgpack.Ext(code=code) if code in (TYPED, *OBJECTS):
             return code, _without_class_notes(msgpack.decode(plain.data))
         case [str(wire), bytes(body), str(mark), bytes(layout)] if mark.startswith(MARK) or not (mark or layout):
-            return wire, _without_class_notes(msgpack.decode(body))  # a user's value within a message of zactor
+            return wire, _without_class_notes(msgpack.decode(without_notes(body)))  # within a message of zactor
         case [msgpack.Ext(data=b"dict"), keys, items] if all(isinstance(key, str) for key in keys):
             return dict(zip(keys, map(_without_class_notes, items), strict=True))
         case [msgpack.Ext(data=b"class" | b"object" as tag), module, name, written, *optional]:
             fields = _without_class_notes(written)
             more = _without_class_notes(optional[0]) if tag == b"object" else {}
-            more.pop("was", None)
-            more.pop("types", None)
-            more.pop("dump", None)
             return module, name, fields["value"] if "member" in more else fields, more
         case list():
             return list(map(_without_class_notes, plain))

@@ -171,7 +171,7 @@ OF_ENUMS = dict(
         _known("nothing"),
         _known("member added"),
         _known("members reordered"),
-        _known("member renamed", "Shade.GREEN", travels=True),
+        _known("member renamed", "Shade.(GREEN|LIME)"),
         _known("enum renamed", "Shade|Hue"),
         ("member replaced", Edit(_member_replaced, "Shade.(GREEN|LIME)")),
     ]
