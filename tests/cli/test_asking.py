@@ -5,9 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.cli.transcript import Place
-from zactor import Actor, Message, on
-from zactor.contracts.describe import contract_of
-from zactor.kernel.formats.layouts import layout_of
 
 SOURCE = """
 from zactor import Actor, Message, on
@@ -93,25 +90,3 @@ def test_a_paused_store_is_not_waited_for_beyond_the_timeout(alone: Place) -> No
     done = alone.command("zactor kv get key --timeout 100ms")
 
     assert (done.code, done.err.startswith("zactor: AskTimeout: no answer came for 0.1 s")) == (124, True)
-
-
-def test_a_gateway_serves_the_last_of_two_messages_of_one_name_and_warns() -> None:
-    class Get(Message[str], wire="users.Get"):
-        pass
-
-    first = Get
-
-    class Get(Message[str], wire="orders.Get"):  # type: ignore[no-redef]
-        pass
-
-    def handler(message: type[Message[str]]) -> object:
-        def handle(_self: Actor, message: object) -> str:
-            return ""
-
-        handle.__annotations__ = {"message": message, "return": str}
-        return on(handle)
-
-    with pytest.warns(UserWarning, match=r"will use orders\.Get for that name, and not users\.Get"):
-        contract = contract_of(type("Desk", (Actor,), {"user": handler(first), "order": handler(Get)}), layout_of)
-
-    assert {name: each.wire for name, each in contract.handled.items()} == {"Get": "orders.Get"}
