@@ -74,7 +74,9 @@ async def test_a_node_that_is_taken_out_keeps_its_state_and_was_gives_it_to_anot
     await operator.up(BOTH)
     await counts(operator)
 
-    await operator.up({"store": "Counter", "files": "Filer"})
+    with pytest.raises(UserError, match="shop would leave its state behind, while the new node store starts empty"):
+        await operator.up({"store": "Counter", "files": "Filer"})
+    await operator.up({"store": "Counter", "files": "Filer"}, discard=["store", "files"])
     assert operator.has_said("not in the file, and the state is kept; `was: ")
     renamed = {"store": ("Counter", {"was": "shop"}), "files": ("Filer", {"was": "docs"})}
     with pytest.raises(UserError, match=r"store would take over the state of shop, .* --discard-state store"):
@@ -84,7 +86,7 @@ async def test_a_node_that_is_taken_out_keeps_its_state_and_was_gives_it_to_anot
     assert await counts(operator, "store", "files") == [2, 2]
     await operator.up(renamed)
     assert operator.said == []
-    await operator.up(BOTH)
+    await operator.up(BOTH, discard=list(BOTH))
     assert await counts(operator) == [1, 1]
 
 

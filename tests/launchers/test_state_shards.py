@@ -306,10 +306,10 @@ async def test_a_save_names_a_shard_that_was_damaged(operator: Operator) -> None
 async def test_was_is_not_suggested_where_it_would_be_refused(operator: Operator) -> None:
     await operator.up(carts(links={"next": "ledger"}) | {"ledger": node("Ledger")})
 
-    await operator.up(carts(links={"next": "books"}) | {"books": node("Ledger")})
+    await operator.up(carts(links={"next": "books"}) | {"books": node("Ledger")}, discard=["books"])
     assert operator.has_said("ledger: not in the file")
     assert not operator.has_said("`was")
 
-    await operator.up({"bags": node("Cart", shards=2), "books": node("Ledger")})
+    await operator.up({"bags": node("Cart", shards=2), "books": node("Ledger")}, discard=["bags"])
     assert operator.has_said("carts: not in the file")
     assert not operator.has_said("`was")

@@ -239,7 +239,8 @@ class _Planner:
         for name, record in self._records.items():
             old = node_name(name)
             is_left = record.is_active and old not in self._wanted.nodes and name not in self._wish.going
-            heir = next((node for node in empty if not node.was and _may_succeed(node, record)), None)
+            heirs = (node for node in empty if not node.was and _may_succeed(node, record))
+            heir = max(heirs, key=lambda node: _is_of_same_sort(node, record), default=None)
             if is_left and heir is not None and not self._is_empty(name):
                 up = self._wish.up
                 can_be_said = is_free_to_rename(record, self._wanted) and not heir.sharding
@@ -430,6 +431,10 @@ def _may_succeed(node: NodeSpec, record: Record) -> bool:
     """Return whether a node may be the one that wrote a state. A user's class may have been renamed with its node."""
     is_of_user = record.is_durable or stored_shards(record.kind) > 0 or is_by_class(record.kind)
     return (is_of_user and is_by_class(node.kind)) or record.kind == state_kind(node)
+
+
+def _is_of_same_sort(node: NodeSpec, record: Record) -> bool:
+    return bool(node.durable and not node.sharding) if record.is_durable else record.kind == state_kind(node)
 
 
 def stored_kind(record: Record) -> str:
