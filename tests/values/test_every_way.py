@@ -107,6 +107,9 @@ CHANGING_METHODS = """
     def __setitem__(self, key, item): super().__setitem__(key, [item])
     def __getitem__(self, key): return [super().__getitem__(key)]
     def __iter__(self): return iter(())
+    def __getattr__(self, name):
+        assert name[0] == "_" or name in ("maxlen", "default_factory"), f"{name} would become a key of a tree"
+        raise AttributeError(name)
     def update(self, *more): pass
     extend = append = add = update
 """

@@ -119,7 +119,7 @@ def unchanged(value: Any) -> Any:
 
 def is_scalar_of_library(value: Any) -> bool:
     """Return whether a value is a single number of a library such as numpy."""
-    return callable(getattr(value, "item", None)) and getattr(value, "shape", None) == ()
+    return callable(getattr(type(value), "item", None)) and getattr(value, "shape", None) == ()
 
 
 # --- types that msgspec does not know
