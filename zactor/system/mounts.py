@@ -60,6 +60,12 @@ def process_of(thread: int) -> int | None:
     return int(found) if found else None
 
 
+def parent_of(thread: int) -> int | None:
+    """Return the id of the process that has started the process of a thread, if that can be seen."""
+    found = _status_field(thread, b"PPid")
+    return int(found) if found else None
+
+
 def has_mapped(threads: Iterable[int], inode: int, *, to_write: bool = False) -> bool:
     """Return whether the process of one of the threads has mapped a file with this inode number. In doubt it has.
 

@@ -7,11 +7,10 @@ is fast, keeps appends whole, and lets each reader have its own version. But it 
   lost without an error. The kernel drops all pages at each `mmap` of a direct descriptor.
 - A direct write goes past a page that a mapping may change, and that then comes back with the old bytes.
 
-So a descriptor that reads is cached, and so is a writer beside one that can carry a mapping (`_needs_cache`). The
-kernel then writes through its pages, as it does for JuiceFS. A reader is direct only with `O_APPEND` or `O_DIRECT`, or
-beside a database, and its reads into a mapping are refused. Nothing drops pages that need not go: no `open`, and no new
-mtime (`for_kernel`). If a page may have missed a write, the mount leaves the bytes of that write out of the page until
-the kernel has dropped it (`pages.py`).
+So a descriptor that can carry a writable mapping is cached, and so are those that open beside it (`_needs_cache`). The
+kernel then writes through its pages, as it does for JuiceFS. A direct read into a mapping is refused. Nothing drops
+pages that need not go: no `open`, and no new mtime (`for_kernel`). If a page may have missed a write, the mount leaves
+the bytes of that write out of the page until the kernel has dropped it (`pages.py`).
 
 The kernel asks for the attributes before each cached `read`. At that moment the mount looks for appends, and checks
 that the cache has the reader's version. After a lock has split a node, the cache has the newest version, and a cached
@@ -35,7 +34,7 @@ from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
-from zactor.system.mounts import O_DIRECT, process_of
+from zactor.system.mounts import O_DIRECT, parent_of, process_of
 
 from ..operations import Stat
 from .extents import Extents
@@ -113,23 +112,37 @@ class PageCache:
                 if node.pages.are_outdated:
                     await self._drop_all(node)
 
-    @staticmethod
-    async def _needs_cache(descriptor: Descriptor) -> bool:
-        """Return whether a new descriptor may meet a writable mapping, as the target of a read or of its own file.
+    async def _needs_cache(self, descriptor: Descriptor) -> bool:
+        """Return whether a new descriptor may meet a writable mapping, of its own file or as the target of a read.
 
         Beside a writer that takes locks and has no writable mapping, as a database, a reader is direct. So it keeps
         its version without ever waiting for a turn.
         """
+        if descriptor.may_map or not self._mappable:
+            return descriptor.may_map
         siblings = [each for each in descriptor.node.descriptors if each.may_map]
-        if not descriptor.may_write and any(each.follows_locks for each in siblings):
-            return await has_writable_mapping(descriptor.node)
-        return descriptor.may_read or bool(siblings)
+        if siblings:
+            is_beside_locks = descriptor.may_read and any(each.follows_locks for each in siblings)
+            return not is_beside_locks or await has_writable_mapping(descriptor.node)
+        if not descriptor.may_read:
+            return False
+        targets = [each for each in self._mappable if each.file.size]
+        owners = {each.opener for each in targets if each.node.pages.has_faults or not each.follows_locks}
+        return bool(owners) and (descriptor.opener in owners or parent_of(descriptor.opener) in owners)
 
     async def check_direct_read(self, descriptor: Descriptor, size: int, thread: int) -> None:
         """Refuse a direct `read` into a mapping of a file of this mount."""
-        ids = {each.node.id for each in self._mappable if each.node.pages.may_exist}
+        ids = {
+            each.node.id
+            for each in self._mappable
+            # An open database of another process must not cost each read a search.
+            if each.node.pages.has_faults or (each.node.pages.may_exist and each.opener == descriptor.opener)
+        }
         if ids and await fills_mapping(thread, size, ids):
-            text = "a direct read into a memory-mapped file could lose bytes; read into ordinary memory, and copy that"
+            text = (
+                "a direct read into a memory-mapped file could lose bytes; open the mapped file first, at its full "
+                "size, and then this file, without O_APPEND or O_DIRECT"
+            )
             self._files.remote.say(f"{descriptor.node}: {text}")
             raise OSError(errno.EINVAL, text)
 

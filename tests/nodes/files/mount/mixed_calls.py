@@ -1,13 +1,10 @@
 """Several processes mix plain calls, mappings, truncations and renames on the same files of one folder.
 
-    python -m tests.nodes.files.mount.mixed_calls FOLDER SEED STEPS [--source-first]
+    python -m tests.nodes.files.mount.mixed_calls FOLDER SEED STEPS
 
 Each worker owns some slices of each file, whose borders lie within pages, and checks all that it reads there. The last
 worker also owns the ends of the files, and their names. So the outcome does not depend on the order of the workers: the
 program prints the same checksums on each file system that works as a local disk does.
-
-With `--source-first`, each worker opens the file that it reads into mappings before any other. A mount keeps those
-reads whole only if no file shrinks, and none is used by a descriptor that is older than the mappings, or that appends.
 """
 
 from __future__ import annotations
@@ -55,12 +52,8 @@ class Worker:
     def __init__(self, folder: Path, number: int, seed: int, early_writers: dict[int, int]) -> None:
         self.rng = Random(f"{seed} {number}")
         self.slices = slices_of(number)
-        self.is_source_first = not early_writers
-        if self.is_source_first:
-            self.source = os.open(folder / "source", os.O_RDONLY)
         self.files = [SharedFile(folder / str(index), early_writers.get(index)) for index in range(FILES)]
-        if not self.is_source_first:
-            self.source = os.open(folder / "source", os.O_RDONLY)
+        self.source = os.open(folder / "source", os.O_RDONLY)
         self.verbs = [self.write, self.write, self.write, self.check, self.check, self.sync, self.map_again]
         if number == WORKERS - 1:
             self.verbs += [self.change_end, self.rename]
@@ -140,9 +133,6 @@ class Worker:
         content = self.rng.randbytes(self.rng.randint(1, 5_000))
         size = FIXED_SIZE + self.rng.randint(0, TAIL_SIZE_MAX)
         how = self.rng.choice(("ftruncate", "truncate", "pwrite", "append"))
-        if self.is_source_first:
-            size += len(file.expected) - FIXED_SIZE + mmap.PAGESIZE
-            how = how.replace("append", "pwrite")
         if how in ("ftruncate", "truncate"):
             os.truncate(file.descriptor if how == "ftruncate" else file.path, size)
             file.expected = file.expected[:size].ljust(size, b"\0")
@@ -171,13 +161,13 @@ def work(folder: Path, number: int, seed: int, steps: int, early_writers: dict[i
     Worker(folder, number, seed, early_writers).run(steps)
 
 
-def main(folder: Path, seed: int, steps: int, *, is_source_first: bool) -> None:
+def main(folder: Path, seed: int, steps: int) -> None:
     folder.mkdir()
     (folder / "source").write_bytes(SOURCE)
     for index in range(FILES):
         (folder / str(index)).write_bytes(bytes(FIXED_SIZE))
         os.link(folder / str(index), folder / f"{index}.0")
-    early_writers = {index: os.open(folder / str(index), os.O_WRONLY) for index in range(FILES) if not is_source_first}
+    early_writers = {index: os.open(folder / str(index), os.O_WRONLY) for index in range(FILES)}
     context = multiprocessing.get_context("fork")
     workers = [context.Process(target=work, args=(folder, each, seed, steps, early_writers)) for each in range(WORKERS)]
     for worker in workers:
@@ -193,4 +183,4 @@ def main(folder: Path, seed: int, steps: int, *, is_source_first: bool) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3]), is_source_first="--source-first" in sys.argv)
+    main(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3]))

@@ -308,7 +308,7 @@ def test_a_read_into_a_mapping_survives_a_truncation_of_the_unmapped_end(both):
     size = 1 << 22
     (a / "source").write_bytes(b"x" * size)
     (a / "target").write_bytes(bytes(size))
-    with (a / "source").open("rb", 0) as source, (a / "target").open("r+b") as target:
+    with (a / "target").open("r+b") as target, (a / "source").open("rb", 0) as source:
         shrinker = elsewhere(SHRINKER, a / "target")
         with mmap.mmap(target.fileno(), size) as mapping:
             for _ in range(10):
@@ -321,11 +321,12 @@ def test_a_read_into_a_mapping_survives_a_truncation_of_the_unmapped_end(both):
 
 
 # --- refusals
-def test_a_direct_read_is_refused_only_into_a_mapping(both):
+@pytest.mark.parametrize("mode", ["rb", "a+b"])
+def test_a_direct_read_is_refused_only_into_a_mapping(both, mode):
     a, _ = both
     (a / "source").write_bytes(b"new")
     (a / "target").write_bytes(b"old")
-    with (a / "source").open("a+b", 0) as source, (a / "target").open("r+b") as target:
+    with (a / "source").open(mode, 0) as source, (a / "target").open("r+b") as target:
         source.seek(0)
         with mmap.mmap(target.fileno(), 0) as mapping:
             with pytest.raises(OSError, match=os.strerror(errno.EINVAL)):

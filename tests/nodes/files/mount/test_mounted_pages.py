@@ -24,7 +24,7 @@ MIXED = r"""
 mount_on a
 mount_on b
 mkdir plain
-mix() { PYTHONPATH=$REPOSITORY python -m tests.nodes.files.mount.mixed_calls "$1/$2" "$2" 200 FLAGS; }
+mix() { PYTHONPATH=$REPOSITORY python -m tests.nodes.files.mount.mixed_calls "$1/$2" "$2" 200; }
 for seed in 1 2; do
     mix plain $seed > expected
     mix a $seed | diff expected -
@@ -78,9 +78,8 @@ def test_locks_appends_and_renames_work_with_the_page_cache_on_two_mounts(tmp_pa
     run_story(tmp_path, STORIES, replicas=1, capacity="256MiB")
 
 
-@pytest.mark.parametrize("flags", ["", "--source-first"])
-def test_processes_that_mix_plain_calls_and_mappings_get_what_they_get_on_a_disk(tmp_path, flags):
-    run_story(tmp_path, MIXED.replace("FLAGS", flags), replicas=1, capacity="1GiB")
+def test_processes_that_mix_plain_calls_and_mappings_get_what_they_get_on_a_disk(tmp_path):
+    run_story(tmp_path, MIXED, replicas=1, capacity="1GiB")
 
 
 def test_a_clean_unmount_stores_what_was_unmapped_and_a_forced_one_no_part_of_an_open_file(tmp_path):

@@ -74,11 +74,11 @@ def pretend_mappings(monkeypatch, *, are_there: bool) -> None:
     ("name", "flags", "alone", "beside"),
     [
         (b"f", os.O_RDWR, True, True),
-        (b"f", os.O_RDONLY, True, True),
+        (b"f", os.O_RDONLY, False, True),
         (b"f", os.O_WRONLY, False, True),
         (b"f", os.O_RDWR | os.O_APPEND, False, False),
         (b"f", os.O_RDWR | mounts.O_DIRECT, False, False),
-        (b"g", os.O_RDONLY, True, True),
+        (b"g", os.O_RDONLY, False, True),
         (b"g", os.O_WRONLY, False, False),
     ],
 )
@@ -89,6 +89,18 @@ async def test_a_descriptor_is_cached_if_it_may_meet_a_writable_mapping(m, name,
 
     assert await (await CachingKernel(m.b, m.said).start()).is_cached(name, flags) == alone
     assert await kernel.is_cached(name, flags) == beside
+
+
+@with_mounts
+async def test_a_reader_of_another_process_or_after_the_release_is_direct(m):
+    await m.files.put(b"other", "/g")
+    kernel = await mapped(m)
+
+    kernel.thread = OTHER
+    assert not await kernel.is_cached(b"g", os.O_RDONLY)
+    kernel.thread = os.getpid()
+    await kernel.send(Opcode.RELEASE, kernel.node, protocol.NUMBER.pack(kernel.handle))
+    assert not await kernel.is_cached(b"g", os.O_RDONLY)
 
 
 @pytest.mark.parametrize("is_mapped", [False, True])
@@ -477,3 +489,4 @@ def test_the_mappings_of_a_process_are_found():
             with mmap.mmap(file.fileno(), 1, access=access):
                 found = mounts.has_mapped(threads, inode), mounts.has_mapped(threads, inode, to_write=True)
             assert found == (True, access == mmap.ACCESS_WRITE)
+    assert (mounts.parent_of(threads[0]), mounts.parent_of(OTHER)) == (os.getppid(), None)
