@@ -71,8 +71,8 @@ def separate_stores(own_name: str, others: Collection[str]) -> ElectionDoubt:
     discard = " ".join(f"--discard-state {name}" for name in sorted(others))
     return ElectionDoubt(
         because=f"it and {', '.join(sorted(others))} are separate stores. To save each, write `links: {{peers: []}}`, "
-        f"and call `zactor up` and `zactor kv save FILE -n {own_name}`. To keep only this one, call without that link: "
-        f"zactor up {discard}"
+        f"and call `zactor up` and `zactor kv save FILE -n {own_name}`. To keep only this one, call `zactor down`, and "
+        f"without that link: zactor up {discard}"
     )
 
 

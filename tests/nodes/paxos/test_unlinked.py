@@ -8,6 +8,8 @@ import pytest
 
 from tests.live.running import eventually, private_runtime, tried, zactor
 from zactor.errors import UserError
+from zactor.home.folders import Home
+from zactor.launchers.control import Apply, ask_launcher
 from zactor.topology.read import load
 
 pytestmark = pytest.mark.costly
@@ -53,9 +55,15 @@ def test_separate_stores_refuse_until_each_is_saved_and_one_is_chosen(tmp_path, 
             up("links: {peers: []}, ")
             for name in NAMES:
                 run(f"kv put owner {name} -n {name}")
-            if not is_running:
+            (tmp_path / "apart.yaml").write_text(TOPOLOGY % (kind, ""))
+            refused = tried("up", "-d", "apart.yaml", folder=tmp_path)
+            assert (refused.returncode != 0, "cannot be linked while they run" in refused.stderr) == (True, True)
+            if is_running:  # as in Kubernetes, where no command is in between
+                home = Home(tmp_path / ".zactor" / "apart", "apart")
+                ask_launcher(home, Apply(load(tmp_path / "apart.yaml"), False, 30.0))
+            else:
                 run("down")
-            up("")
+                up("")
             eventually(lambda: tried(kind, "status", folder=tmp_path).stderr.count("are separate stores") == 3)
             for request in ("get owner --read eventual", "put owner nobody"):
                 assert "kv save FILE" in run(f"kv {request} --timeout 2s", code=1)
@@ -63,6 +71,7 @@ def test_separate_stores_refuse_until_each_is_saved_and_one_is_chosen(tmp_path, 
             up("links: {peers: []}, ")
             assert tuple(run(f"kv get owner -n {name}") for name in NAMES) == NAMES
             run("kv save one.kv -n kv/1")
+            run("down")
             up("", "--discard-state", "kv/1", "--discard-state", "kv/2")
             assert run("kv get owner -n kv/2") == "kv/0"
         finally:
