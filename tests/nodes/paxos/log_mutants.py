@@ -148,8 +148,8 @@ MUTANTS = (
     Mutant(
         "another's snapshot is taken over without its state",
         SNAPSHOTS,
-        "            actor.sessions.restore(parts)\n",
-        "",
+        "parts, actor.sessions.restore)",
+        "parts, lambda _parts: None)",
     ),
     # --- what is there after a start
     Mutant(
