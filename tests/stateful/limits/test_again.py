@@ -63,7 +63,9 @@ def test_again_leaves_a_run_that_has_not_ended_and_nothing_of_the_old_run_reache
     stage.start("syncs:1", Sync(name="waits"), again=True)
     stage.run(25)  # beyond the retention of the first run
 
-    status = stage.start("syncs:1", Sync(), again=True)
+    with pytest.raises(IdempotencyKeyReused):
+        stage.start("syncs:1", Sync(), again=True)
+    status = stage.start("syncs:1", Sync(name="waits"), again=True)
     assert (status.is_new, status.waits_for, status.ended_ns) == (False, "receive Finish", 0)
     stage.cancel("syncs:1")
     stage.start("syncs:1", Sync(name="waits"), again=True)

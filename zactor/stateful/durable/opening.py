@@ -20,7 +20,7 @@ from zactor.stateful.durable.kept_conversion import converted
 from zactor.stateful.durable.refusals import unreadable_timer_text
 from zactor.stateful.durable.timers import replace_message, timers_in
 from zactor.table import Row, Table, table_by_keys, table_of
-from zactor.values.changes import Migration, ShapeMismatch, Shapes, are_current, check_members, enums_in, shapes_of
+from zactor.values.changes import DroppedField, Migration, Shapes, are_current, check_members, enums_in, shapes_of
 from zactor.values.stored import Unkeepable, ValueWriter, dumps, has_objects, loads, refuse
 
 
@@ -102,7 +102,7 @@ class OpenedState:
                 new = converted(written.name, body, own_shapes, self._how, is_upgrade=self._is_upgrade, layout=layout)
                 return new.value
             except ValueError as problem:
-                if self._is_upgrade and not isinstance(problem, ShapeMismatch):  # the upgrade may cancel the timer
+                if self._is_upgrade and not isinstance(problem, DroppedField):  # the upgrade may cancel the timer
                     return None
                 raise ValueError(unreadable_timer_text(name_of(kept), problem)) from None
         # This timer was stored with only the shapes of its enums.
