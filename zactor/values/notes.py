@@ -15,10 +15,11 @@ import functools
 from typing import Any
 
 import msgspec
+from msgspec import Raw
 from msgspec.msgpack import Ext
 
 from zactor.values import stored
-from zactor.values.plain import TYPED, UNDECODABLE, encoded, plain_of, unchanged
+from zactor.values.plain import TYPED, UNDECODABLE, decode_any, encoded, plain_of, unchanged
 from zactor.values.reading import DECLARED, OBJECTS
 
 GROWTH_MAX = 16
@@ -32,6 +33,10 @@ _NOTES = frozenset(("set", "given", "types", "was", "dump"))
 
 _OBJECT = Ext(stored.TAG, b"object")
 _CLASS = Ext(stored.TAG, b"class")
+_SET_FIELDS = b"\xa5given\xa3set"
+_decode_flat_model = msgspec.msgpack.Decoder(
+    tuple[Raw, Raw, Raw, dict[str, Any], tuple[Raw, tuple[str, ...], Raw]]
+).decode
 _UNREADABLE = (*UNDECODABLE, TypeError, LookupError, AttributeError)  # another process may send anything
 
 
@@ -100,12 +105,17 @@ class _NoteRemover:
 
     def _extension(self, extension: Ext) -> Any:
         content = bytes(extension.data)
+        if extension.code == DECLARED and _SET_FIELDS in content and b"\xa4dump" not in content:
+            with contextlib.suppress(msgspec.ValidationError):  # the fast path, for a model with only plain fields
+                _, _, _, fields, (_, keys, _) = _decode_flat_model(content)
+                if keys == ("types", "given", "set"):
+                    return fields
         if extension.code == DECLARED and (b"\xa5types" in content or b"\xa3set" in content):
-            tag, *parts, packed_more = msgspec.msgpack.decode(content)
+            tag, *parts, packed_more = decoded = decode_any(content)
             if tag == _CLASS and len(parts) == 3:  # the stored form is the dump
-                return _dump_of(content)
+                return _dump_of(decoded)
             if tag == _OBJECT and "types" in (more := _entries(packed_more)):
-                return msgspec.Raw(more["dump"]) if "dump" in more else _dump_of(content)
+                return Raw(more["dump"]) if "dump" in more else _dump_of(decoded)
         return Ext(extension.code, self.rewritten(content))
 
 
@@ -119,7 +129,16 @@ def _packed_like(packed: Any, entries: dict[Any, Any]) -> Any:
     return entries if packed.__class__ is dict or not entries else [packed[0], list(entries), list(entries.values())]
 
 
-def _dump_of(content: bytes) -> Any:
+def _dump_of(decoded: Any) -> Any:
     """Return the dump of a model for which `models.has_plain_dump` holds, given the model in the stored form."""
-    value = stored.loads(content, unchanged, for_people=True)
-    return msgspec.to_builtins(value, str_keys=True, builtin_types=(bytes,), enc_hook=plain_of)
+    return msgspec.to_builtins(_fields_of(decoded), str_keys=True, builtin_types=(bytes,), enc_hook=plain_of)
+
+
+def _fields_of(part: Any) -> Any:
+    """Show a decoded part without its classes, as `stored.unpacked` does, but without reading the notes of models."""
+    match part:
+        case [_, _, _, fields, [_, ["types", "given", "set"], _]]:
+            return fields if fields.__class__ is dict else dict(zip(fields[1], map(_fields_of, fields[2]), strict=True))
+        case [tag, items] if tag.data == b"list":
+            return list(map(_fields_of, items))
+    return stored.unpacked(part, unchanged, None)
