@@ -80,7 +80,7 @@ def test_a_purge_leaves_a_customer_in_no_state_recording_or_new_save(shop: Serve
 
     assert grep(shop, "Quokka") == []
     assert said.count(": erased; purged") == 3
-    assert all(place in said for place in ("older saves", "logs", "sent to others"))
+    assert all(place in said for place in ("older saves", "logs", "other nodes have kept"))
     assert not list(shop.place.folder.glob("saved/**/@reserve"))
     with pytest.raises(AnswerErased):
         register(client, "Quokka")
