@@ -24,8 +24,10 @@ from pydantic import (
     field_validator,
 )
 
-from zactor import Message, field
+from zactor import Actor, Message, field, method
 from zactor.contracts.inputs import accepted
+from zactor.kernel.formats.wire import GATEWAY
+from zactor.sim.virtual import Virtual
 from zactor.values import stored
 from zactor.values.codec import decoder, encoded, packed, read
 from zactor.values.models import exact_dump
@@ -151,6 +153,12 @@ def test_models_with_the_same_set_fields_do_not_share_that_set() -> None:
     assert [each.model_fields_set for each in read(decoder(kind), kind, body).items] == [{"value"}] * 3
 
 
+class Maker(Actor):
+    @method
+    def make(self) -> Inner:
+        return Inner()
+
+
 class Loose(Message[None]):
     value: Any
 
@@ -235,3 +243,16 @@ def test_a_model_that_is_stored_as_its_dump_keeps_its_set_fields(count: int) -> 
     for came in (stored.loads(stored.dumps(model)), *read(decoder(list[OnlyDumped]), list[OnlyDumped], body)):
         assert came.model_dump(exclude_unset=True) == {"handle": "handle", "inner": [{}] * count}
     assert msgspec.msgpack.decode(without_notes(body)) == [model.model_dump()] * 2
+
+
+@pytest.mark.parametrize(("process", "has_notes"), [("@client", True), (f"{GATEWAY}api", False)])
+def test_only_a_gateway_gets_an_answer_without_its_set_fields(process: str, has_notes: bool) -> None:
+    virtual = Virtual()
+    virtual.add("p").life.add("maker", Maker, {})
+    virtual.add(process)
+    virtual.start()
+    outside = virtual.outside(process)
+
+    answer = virtual.result(outside.ask(outside.to("maker"), Maker.make()))
+
+    assert answer.model_fields_set == (set() if has_notes else {"count"})

@@ -34,6 +34,7 @@ from zactor.kernel.formats.wire import (
     CHAIN_LENGTH_MAX,
     CONTROL,
     FRAME_BYTES,
+    GATEWAY,
     IsDurable,
     forwards_bulk,
     is_large,
@@ -47,6 +48,7 @@ from zactor.message import NAME_LENGTH_MAX, Opaque, Ref, detached
 from zactor.values.bulk import Piece, copied_pieces, take_apart
 from zactor.values.codec import SCALARS
 from zactor.values.error_texts import wire_form
+from zactor.values.packing import for_gateway
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -239,7 +241,9 @@ class Mailroom:
                     _, body, pieces = unwrap(value)
                     layout = value.layout
                 elif value.__class__ not in SCALARS:
-                    body, pieces = take_apart(value, None if ask.message is None else ask.message.answer)
+                    kind = None if ask.message is None else ask.message.answer
+                    is_gateway = ask.process.startswith(GATEWAY)
+                    body, pieces = for_gateway(take_apart, value, kind) if is_gateway else take_apart(value, kind)
                     layout = None if ask.message is None else answer_layout(ask.message)
                 if pieces:
                     body = _body_for(link, "", body, pieces)
