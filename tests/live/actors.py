@@ -97,7 +97,7 @@ class Echo(Actor):
     def fail(self, message: Raise) -> None:
         raise RuntimeError("x" * message.size)
 
-    @on
+    @on(shield=False)
     async def hold(self, message: Hold) -> None:
         await self.sleep(3600)
 
@@ -115,7 +115,7 @@ class Front(Actor):
     async def pid(self, message: Pid) -> int:
         return await self.ask(self.echo, message)
 
-    @on
+    @on(shield=False)
     async def hold(self, message: Hold) -> None:
         await self.ask(self.echo, message, timeout_s=3600)
 
@@ -194,7 +194,7 @@ class Receiver(Actor):
     _count: int = 0
     _wrong: int = 0
 
-    @on
+    @on(shield=False)
     async def hold(self, message: Hold) -> None:
         await self.ask(self.gate, Enter(), timeout_s=3600)
 

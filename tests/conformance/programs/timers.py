@@ -145,7 +145,7 @@ class Front(Actor):
             self._diary.append("cancelled a relay")
             raise
 
-    @on
+    @on(shield=False)
     async def left(self, message: Left) -> int:
         return await self.ask(self.sleeper, Left(), timeout_s=LONG_S)
 
