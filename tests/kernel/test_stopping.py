@@ -141,7 +141,7 @@ def test_on_stop_gets_its_turn_when_the_mail_is_too_much():
 )
 def test_only_a_patient_stop_without_a_written_timeout_outlasts_it(kind, timeout_s, is_patient, is_whole):
     world = World(timeout_s, w=(kind,))
-    world.kernel.stopping.is_patient = is_patient
+    world.kernel.hooks.is_stop_patient = is_patient
     world.send("w", 20, takes_s=3)
 
     assert (world.stop() > 11) == is_whole
@@ -152,7 +152,7 @@ def test_only_a_patient_stop_without_a_written_timeout_outlasts_it(kind, timeout
 
 def test_a_patient_stop_ends_when_the_mail_no_longer_gets_fewer():
     world = World(w=(Closing, {"takes_s": 2}))
-    world.kernel.stopping.is_patient = True
+    world.kernel.hooks.is_stop_patient = True
     world.send("w", 10, takes_s=2)
     world.send("w", 2, takes_s=1000)
 

@@ -491,7 +491,7 @@ async def test_a_rehearsal_asks_for_a_free_port_and_only_a_taken_one_is_tried_ag
         listener.ports.begin(9, Listen("cancelled", "tcp://127.0.0.1:1"))
         listener.ports.cancel(9)
         assert str(await listener.listen("tcp://127.0.0.1:1")).endswith(ports.MENDS[number])
-    assert [each.args[1] for each in opened.mock_calls] == ["tcp://127.0.0.1:*"] * tries
+    assert [each.args[0] for each in opened.mock_calls] == ["tcp://127.0.0.1:*"] * tries
 
 
 def test_a_subscribing_port_hears_each_topic_and_outlives_the_cancellation_of_another_wait(serve, runtime) -> None:

@@ -351,7 +351,7 @@ class NodeProcess:
             self.world.kernel.life.start_node(self.world.kernel.cells[instance.name])
 
     def stop_node(self, name: str, because: str) -> None:
-        self.world.kernel.stopping.is_patient = True
+        self.world.hooks.is_stop_patient = True
         self.world.kernel.stopping.stop_node(name, because)
 
     def use_faults(self, faults: tuple[ProcessFault, ...], number: int, because: str) -> None:
@@ -406,7 +406,7 @@ class NodeProcess:
     def note_stop(self, because: str, *, is_patient: bool) -> None:
         """Note the launcher's reason for the `stop`, and whether that may go on while it makes progress."""
         self.because = because
-        self.world.kernel.stopping.is_patient = is_patient
+        self.world.hooks.is_stop_patient = is_patient
 
     def _on_draining(self, node: str, left: int) -> None:
         self._stop_until_s = self._loop.time() + self.stop_timeout_s

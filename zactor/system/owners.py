@@ -44,9 +44,9 @@ def _owner(family: int, source: tuple[str, int], target: tuple[str, int]) -> int
     assert sys.platform == "linux"
     hosts = (socket.inet_pton(family, each[0]) for each in (source, target))
     query = _QUERY.pack(family, socket.IPPROTO_TCP, _ALL_STATES) + _ENDS.pack(source[1], target[1], *hosts, _NO_COOKIE)
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
-        kernel.send(_HEAD.pack(_HEAD.size + len(query), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 0, 0) + query)
-        answer = kernel.recv(4096, socket.MSG_DONTWAIT)  # the kernel answers within `send`
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as netlink:
+        netlink.send(_HEAD.pack(_HEAD.size + len(query), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 0, 0) + query)
+        answer = netlink.recv(4096, socket.MSG_DONTWAIT)  # the kernel answers within `send`
     _, kind, *_ = _HEAD.unpack_from(answer)
     if kind != _SOCK_DIAG_BY_FAMILY:  # an error: there is no such socket
         return None

@@ -283,7 +283,6 @@ class Stopping:
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
         self.timeouts_ns: dict[str, int] = {}
-        self.is_patient = False  # the last order to stop came from a command, and not from a signal
         self.stops: dict[Cell, _NodeStop] = {}  # of the nodes that have begun to stop
         self.steps: dict[Cell, StoppingSteps] = {}
         self._waves: deque[tuple[list[str], str]] = deque()
@@ -352,7 +351,7 @@ class Stopping:
         self._check([self.stops[cell] for cell in cells], [])
 
     def _may_renew(self, stop: _NodeStop) -> bool:
-        return self.is_patient and stop.cell.name not in self.timeouts_ns and not stop.is_closed
+        return self._kernel.hooks.is_stop_patient and stop.cell.name not in self.timeouts_ns and not stop.is_closed
 
     def _check(self, working: list[_NodeStop], idle: list[_NodeStop]) -> None:
         """Stop the nodes that are done. A node to which others of the wave link serves until all are done."""
