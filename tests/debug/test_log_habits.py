@@ -390,3 +390,11 @@ with in_virtual_time() as stage:
 @pytest.mark.costly
 def test_structlog_is_captured_although_a_tool_has_put_earlier_import_finders_back():
     subprocess.run([sys.executable, "-c", RESTORED_FINDERS], check=True)
+
+
+def test_a_structlog_that_runs_its_processors_otherwise_is_refused(monkeypatch):
+    chains._check_fit(structlog)
+    monkeypatch.setattr(structlog.BoundLoggerBase, "_process_event", lambda *_given: ((), {}))
+
+    with pytest.raises(ImportError, match="zactor cannot take the events of structlog"):
+        chains._check_fit(structlog)

@@ -131,7 +131,7 @@ def _check_fit(structlog: Any) -> None:
 
     try:
         bound = structlog.BoundLoggerBase("logger", [end], {"bound": 1})
-        parts = (bound._logger, list(bound._processors), bound._context, bound._process_event("info", "name", {}))
+        parts = (*_parts_of(bound), bound._process_event("info", "name", {}))
     except (AttributeError, TypeError):
         parts = None
     if parts != ("logger", [end], {"bound": 1}, (("line",), {})) or seen != [("info", {"bound": 1, "event": "name"})]:
@@ -161,6 +161,11 @@ def _naming(make: Callable[..., Any]) -> Callable[..., Any]:
     return make_with_name
 
 
+def _parts_of(bound: Any) -> tuple[Any, list[Processor], Any]:
+    """Return the three values from which a structlog logger was made."""
+    return bound._logger, list(bound._processors), bound._context
+
+
 def _with_our_end(bound: Any) -> Any:
     """Return a structlog logger whose processors end in `_end`, which writes the event to zactor's log.
 
@@ -171,7 +176,8 @@ def _with_our_end(bound: Any) -> Any:
     found = listeners.find()
     if found is None:
         return bound
-    *processors, last = list(bound._processors) or [lambda _logger, _method, fields: fields]
+    logger, chain, context = _parts_of(bound)
+    *processors, last = chain or [lambda _logger, _method, fields: fields]
     if not found.echoes:
         processors = [each for each in processors if each not in _unwanted]
     given: Fields = {}
@@ -181,7 +187,7 @@ def _with_our_end(bound: Any) -> Any:
         return fields
 
     end = functools.partial(_end, processors, last, given, *found)
-    return _structlog.BoundLoggerBase(bound._logger, [begin, *processors, end], bound._context)
+    return _structlog.BoundLoggerBase(logger, [begin, *processors, end], context)
 
 
 def _end(

@@ -27,7 +27,7 @@ from zactor.kernel.actors.awaiting import wrong_await
 from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, ON_STOP, WITHDRAWN, Cell, Mail, Task, Wait, without_ask
 from zactor.kernel.formats.timeline import AWAITING, FINISHED, HANDLER, HOLDING, SUSPENDED
 from zactor.kernel.tracing import enter
-from zactor.message import Envelope, Ref, format_id
+from zactor.message import Envelope, Ref, format_id, is_stream
 from zactor.values.error_texts import shown_error
 from zactor.world import Call, InThread
 
@@ -77,7 +77,7 @@ def call(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail) -> None:
 def no_answer(kernel: Kernel, cell: Cell, handler: Handler, mail: Mail, result: Any, variables: Context) -> None:
     """Go on after a plain `def` has returned one of `NO_ANSWERS`. A coroutine is the rest of the handler."""
     if result.__class__ is CoroutineType:
-        if mail.ask is not None and handler.shield is None and not (handler.batch or handler.message._is_stream):
+        if mail.ask is not None and handler.shield is None and not (handler.batch or is_stream(handler.message)):
             mail.ask.flags |= FINISHING
         begin(kernel, cell, result, mail, True, variables)
     elif result.__class__ is not Later:
