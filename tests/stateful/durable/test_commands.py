@@ -99,6 +99,9 @@ class StagedClient:
     def names(self, node):
         return [f"{node}/0"]
 
+    async def reach(self, _names):
+        pass
+
     def _key_batches(self, node, prefix, after, _timeout_s):
         return key_batches(self.ask, node, prefix, after)
 
