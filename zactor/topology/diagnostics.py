@@ -78,8 +78,8 @@ class Diagnostics:
     def __init__(self, file: str, text: str) -> None:
         self.file = file
         self.notices: list[str] = []
-        self._quoting: set[tuple[Position, str]] = set()
         """Remarks for the user that are no errors."""
+        self._quoting: set[tuple[Position, str]] = set()
         self._lines: dict[str, list[str]] = {}
         self._found: dict[tuple[Position, str], Diagnostic] = {}
         self._written: dict[str, list[WrittenValue]] = {}
