@@ -41,8 +41,10 @@ async def leading(
     home.make()
     home.make_run("r")
     engine = WitnessedPods(topology, folder, lambda: None, lambda _text: None, AgentMemory(dict(stamps)))
-    await engine.open(home.cluster, None, take=True)
+    found = await engine.open(home.cluster, None, take=True)
     run = PodRun(topology, home, last, engine, lambda *_news: None)
+    run.programs = last.programs
+    run.learn_clients(is_first=found.newest is None)
     try:
         await run.resume(last, 1)
         await settled()
@@ -126,6 +128,40 @@ async def test_a_key_that_any_pod_knows_as_revoked_stays_revoked(tmp_path: Path)
         await settled()
 
         assert pods["a"].agent.state.memory.clients == {"1": revoked, "2": revoked, "3": valid}
+
+
+@virtual
+async def test_after_an_outage_a_pod_that_has_missed_a_revocation_serves_nobody_alone(tmp_path: Path) -> None:
+    valid, revoked = Rights("ann"), Rights("ann", ())
+    async with computers(tmp_path, "abc") as pods:
+        for name, pod in pods.items():
+            pod.agent.state.memory.clients = {"1": valid if name == "a" else revoked}
+            pod.is_cut = name != "a"
+
+        async with leading(tmp_path, pods):
+            await asyncio.sleep(3 * WITNESS_S)
+            assert not pods["a"].children
+            pods["b"].is_cut = False
+            await asyncio.sleep(WITNESS_S)
+
+            assert [each.assignment.programs for each in pods["a"].children] == [{"1": revoked}]
+
+
+@virtual
+async def test_a_launcher_that_takes_over_learns_a_revocation_from_a_late_pod(tmp_path: Path) -> None:
+    valid, revoked = Rights("ann"), Rights("ann", ())
+    async with computers(tmp_path, "abc") as pods:
+        pods["a"].agent.state.memory.clients = {"1": valid}
+        pods["c"].agent.state.memory.clients = {"1": revoked, "2": valid}
+        pods["c"].is_cut = True
+        async with leading(tmp_path, pods) as first:
+            await asyncio.sleep(WITNESS_S + 1)
+
+        async with leading(tmp_path, pods, last=first.book) as run:
+            pods["c"].is_cut = False
+            await asyncio.sleep(WITNESS_S)
+
+            assert run.programs == {"1": revoked}
 
 
 @virtual

@@ -83,6 +83,14 @@ class PodRun(Run):
             with contextlib.suppress(Busy):
                 await self.start_nodes(names, WITNESS_S)
 
+    def learn_clients(self, *, is_first: bool) -> None:
+        """Take the revocations from each pod that answers. After all pods were down, also take their valid keys."""
+        self._pods.heard_of = self.merge_clients if is_first else self._merge_revocations
+        self._pods.has_doubtful_keys = lambda: is_first and any(each.granted for each in self.programs.values())
+
+    def _merge_revocations(self, memory: AgentMemory) -> None:
+        self.merge_clients(AgentMemory(clients={key: each for key, each in memory.clients.items() if not each.granted}))
+
     def merge_clients(self, memory: AgentMemory) -> None:
         """Add the keys of clients from a pod or from the Secret. A key that is revoked anywhere stays revoked."""
         revoked = {key: rights for key, rights in memory.clients.items() if not rights.granted}
@@ -243,8 +251,7 @@ async def _take_over(
     run.programs = book.programs or client_keys.read(home)
     client_keys.write(home, run.programs)
     run.merge_clients(AgentMemory(clients=given.tokens))
-    if found.newest is None:
-        pods.heard_of = run.merge_clients
+    run.learn_clients(is_first=found.newest is None)
     control = Control(run, home, asked.set)
     tasks: list[asyncio.Task[None]] = []
     await control.open()

@@ -52,7 +52,8 @@ def released(topology: Topology, patterns: Collection[str]) -> dict[str, int]:
 class WitnessedPods(Hosts):
     """Starts processes in pods, and has other pods, the witnesses, keep the stamps of each pod's state folders.
 
-    `memory` has all known stamps. `heard_of` gets the memory of each pod.
+    `memory` has all known stamps. `heard_of` gets the memory of each pod. While `has_doubtful_keys`, no process
+    starts before most pods have answered, since a pod that was down may have missed a revocation.
     """
 
     def __init__(
@@ -66,6 +67,7 @@ class WitnessedPods(Hosts):
         super().__init__(topology, own, changed, warn)
         self.memory = memory
         self.heard_of: Callable[[AgentMemory], None] = lambda _memory: None
+        self.has_doubtful_keys: Callable[[], bool] = lambda: False
         pods = [process.host for process in topology.processes]
         steps = range(1, min(WITNESSES_MAX + 1, len(pods)))
         self._witnesses = {
@@ -141,9 +143,13 @@ class WitnessedPods(Hosts):
             return last
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WITNESS_S):
-                while not self._has_heard(witnesses):
-                    self._answered.clear()
-                    await self._answered.wait()
+                await self._until(lambda: self._has_heard(witnesses) and self._knows_revocations())
+        if not self._knows_revocations():
+            self._warn(
+                f"the process {process} waits until more than half of the pods have answered, because the others may "
+                "know that a key or a token was revoked"
+            )
+            await self._until(self._knows_revocations)
         if not self._has_heard(witnesses):
             silent = ", ".join(pod for pod in witnesses if pod not in self._has_run)
             self._warn(
@@ -152,6 +158,14 @@ class WitnessedPods(Hosts):
             )
         self._checked.add(process)
         return await super().known(process)
+
+    async def _until(self, is_done: Callable[[], bool]) -> None:
+        while not is_done():
+            self._answered.clear()
+            await self._answered.wait()
+
+    def _knows_revocations(self) -> bool:
+        return 2 * len(self._has_run) > len(self._witnesses) or not self.has_doubtful_keys()
 
     def _has_heard(self, witnesses: list[str]) -> bool:
         """Return whether all witnesses have answered, or any witness whose own volume is not new."""
