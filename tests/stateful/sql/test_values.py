@@ -64,10 +64,23 @@ def test_numbers_that_share_a_float_stay_apart(virtual):
         assert shown(virtual, f"select sum({a}) from t") == f"{LONG}.3300000000000000000001"
     assert column(virtual, "select n from t where n >= ? order by n", [2**63 - 1]) == [2**63 - 1, 2**64, 2**64 + 1]
     assert repr(column(virtual, "select sum(n) from t")) == f"[{2**65}]"
+    for rounding in ("a + 1", "sum(n - 1)", "sum(-a)", "total(a)", "ceil(a)", "(j ->> 'p') * 2", "sum(a) - min(a)"):
+        with pytest.raises(UserError, match="would round numbers of more than 15 digits"):
+            virtual.query(f"select {rounding} from t")
+    with pytest.raises(UserError, match="would round"):
+        virtual.query("select s + 1 from (select sum(a) s from t)")
     with pytest.warns(QueryWarning, match="more than 15 digits"):
-        virtual.query("select a + 1 from t")
+        assert shown(virtual, "select cast(n as real) + 1, count(a) * 2, t.* from t where key = 3")[:5] == "2.0 2"
     with pytest.warns(QueryWarning, match="more than 15 digits"):
         assert shown(virtual, "select json_array(json_extract(j, '$')) from t where key = 2") == '[{"p":0.1}]'
+
+
+def test_a_sum_takes_no_text_for_a_part_of_its_number(virtual):
+    filled(virtual, price=["1,250", "3", 4])
+
+    assert virtual.query("select sum(t.price) from t where key != 0")[0][0] == 7
+    with pytest.raises(UserError, match="'1,250', which is not a number"):
+        virtual.query("select sum(price) from t")
 
 
 def test_a_sum_may_outgrow_its_terms(virtual):

@@ -40,6 +40,10 @@ _SEPARATORS = _COMPARISONS | {
 }
 _SUMS = ("sum", "avg", "total")
 _GIVE_NUMBERS = (*_SUMS, "count", "length", "round", "abs", "unixepoch", "julianday")
+_ROUND_THEIR_ARGUMENTS = (
+    *("avg", "total", "round", "abs", "floor", "ceil", "ceiling", "trunc", "mod", "pow", "power"),
+    *("cast", "printf", "format", "group_concat"),
+)
 _KEEP_THE_TYPE = ("min", "max", "coalesce", "ifnull")
 _TAKE_TEXTS = ("lower", "upper", "length", "trim", "substr", "substring")
 _GIVE_NO_FRACTIONS = ("round", "floor", "ceil", "ceiling", "trunc", "cast", "count", "length", "unixepoch", "strftime")
@@ -121,6 +125,8 @@ class ComparisonCheck:
             terms = list(_split(part.tokens, _ARITHMETIC))
             for term in terms if len(terms) > 1 else ():
                 self._check_term(term.tokens)
+            if len(terms) > 1 and part.tokens[0].text != "*":  # else it is the star of all columns
+                self._check_digits(part.tokens, part.tokens)
             if any(term.separator == "%" for term in terms) and self._has_fractions(part.tokens):
                 self.warnings.append(f"% drops the fractions in {_shown(part.tokens)}; write mod(a, b)")
             if _joins_before_it_computes(terms):
@@ -137,6 +143,8 @@ class ComparisonCheck:
                 function = token_at(tokens, index - 1).name
                 if function in _SUMS:
                     self._check_term(inner)
+                if function in _ROUND_THEIR_ARGUMENTS and not _is_cast_to_real(tokens[index - 1 : end]):
+                    self._check_digits(inner, tokens[index - 1 : end])
                 is_divided = "/" in (token_at(tokens, index - 2).text, token_at(tokens, end).text)
                 hint = (
                     self._hint_for_cast(inner, is_divided)
@@ -232,6 +240,37 @@ class ComparisonCheck:
             if token.text == "->>":
                 field = token_at(tokens, index + 1).content.rpartition(".")[2]
                 if any(field in each.sorts_by_field for each in self._inner_columns(token_at(tokens, index - 1))):
+                    return True
+        return False
+
+    def _check_digits(self, operands: _Tokens, expression: _Tokens) -> None:
+        if self._has_long(operands, frozenset()):
+            self.warnings.append(
+                f"{_shown(expression)} would round numbers of more than 15 digits; compute it in Python, or accept "
+                "that with cast(x as real)"
+            )
+
+    def _has_long(self, tokens: _Tokens, aliases: frozenset[str]) -> bool:
+        """Return whether an expression may have the value of a long number. It is within these `aliases`."""
+        skipped_until = 0
+        for index, token in enumerate(tokens):
+            if index < skipped_until:
+                continue
+            following = token_at(tokens, index + 1).text
+            if token.name and following == "(":
+                end = behind(tokens, index + 1)
+                if token.name in ("count", "over", "filter") or _is_cast_to_real(tokens[index:end]):
+                    skipped_until = end
+            elif following == "->>" or (token.name and token_at(tokens, index - 2).name == "json_extract"):
+                field = token_at(tokens, index + 2).content.rpartition(".")[2]
+                inner = (each for each in self._inner_columns(token) if each.has_long)
+                if any(field in each.sorts_by_field or field not in each.classes_by_field for each in inner):
+                    return True
+            elif any(each.has_long for each in self._columns.get(token.name or token.text, ())):
+                return True
+            elif token.name and token.name not in aliases and len(aliases) < DEPTH_MAX:
+                named = self._statement.expressions_named(token.name)
+                if any(self._has_long(each, aliases | {token.name}) for each in named):
                     return True
         return False
 
@@ -396,6 +435,10 @@ def _has_null(statement: SqlStatement, start: int, nulls: Sequence[int]) -> bool
 
 def _value(statement: SqlStatement, parameter: SqlToken) -> object:
     return statement.values[int(parameter.text[1:]) - 1]
+
+
+def _is_cast_to_real(call: _Tokens) -> bool:
+    return call[0].name == "cast" and token_at(call, len(call) - 2).name in ("real", "float", "double")
 
 
 def _operand_of(column: SqlColumn) -> _Operand:

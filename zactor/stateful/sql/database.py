@@ -30,7 +30,7 @@ from zactor.stateful.sql.origins import ValueOrigins
 from zactor.stateful.sql.paths import PathCheck
 from zactor.stateful.sql.rewriting import StatementWriter, stand_in_for
 from zactor.stateful.sql.scans.messages import ScanState
-from zactor.stateful.sql.statement import SqlStatement
+from zactor.stateful.sql.statement import SqlStatement, behind, token_at
 from zactor.stateful.sql.tables import LoadedTable
 from zactor.stateful.sql.times import TimeFunctions
 from zactor.units import format_size
@@ -193,7 +193,7 @@ class QueryDatabase:
     def _run_passes(self, size_max: int) -> None:
         """Run the statement, and repeat the run until all long numbers have stand-ins and all limbs are known."""
         columns = self._all_columns()
-        is_exact = any(each.sorts & {"decimal", "big int"} for each in columns)
+        is_exact = any(each.sorts & {"decimal", "big int"} for each in columns) or self._sums_texts()
         self._stand_ins.has_long |= any(each.has_long for each in columns)
         inner = [each.inner for each in columns if each.inner is not None]
         is_misread = any(map(self._is_misread, inner))
@@ -233,6 +233,14 @@ class QueryDatabase:
             "each time it runs. Such a sum needs several runs of the query; remove random() and the current "
             "time from the query"
         )
+
+    def _sums_texts(self) -> bool:
+        """Return whether the statement sums a column with texts. SQLite's own sum takes "1,250" for 1."""
+        tokens = self.statement.tokens
+        calls = (index + 1 for index, token in enumerate(tokens) if token.name == "sum")
+        arguments = (tokens[start : behind(tokens, start)] for start in calls if token_at(tokens, start).text == "(")
+        # The last name of `sum(case when state = 'paid' then cents end)` is no column.
+        return any("text" in column.sorts for each in arguments for column in self._sources.get(each[-2].name, ()))
 
     def rows(self) -> Iterator[tuple[object, ...]]:
         """Yield the rows of the result. Each call begins again."""
