@@ -107,6 +107,7 @@ class StateChecks(Protocol):
         """Raise `Refused` if the code of a topology that is down does not fit its state. `say` gets the warnings.
 
         For a release that `is_accepted`, runs that will be parked and entities that cannot be opened are only warnings.
+        That does not hold for entities on which its code has not run yet, as after a restore.
         """
 
     def try_save(self, state: Path, saved: StateSurvey, topology: Topology) -> SaveVerdict:

@@ -60,7 +60,7 @@ def check(monkeypatch):
 
     def checked(fields: dict, *, adopt=(), discard=(), is_new_code=False, **options) -> str:
         options = {"may_erase": False, "is_accepted": False} | options
-        monkeypatch.setattr(run_folders, "has_new_code", lambda *_given: is_new_code)
+        monkeypatch.setattr(run_folders, "has_new_code", lambda *_given: is_new_code, raising=False)
         verdicts, said = {name: RunsVerdict(name, **(fields if name == "runs" else {})) for name in workflows}, []
         monkeypatch.setattr(run_folders, "verdict_of_folders", lambda _home, _topology, each: verdicts[each.node])
         run_folders.check_stored_runs(HOME, wanted, Consent(adopt=adopt, discard=discard), said.append, **options)

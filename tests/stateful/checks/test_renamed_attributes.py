@@ -7,6 +7,7 @@ import pytest
 from tests.nodes.gateway.serving import served
 from zactor import Actor, Table
 from zactor.stateful.checks.stored_state import why_renamed
+from zactor.stateful.entities.rows import head_of
 
 
 class Renamed(Actor, durable=True):
@@ -35,6 +36,24 @@ class Dynamic(Renamed):
         setattr(self, name, 1)
 
 
+def audit(account):
+    return account.key
+
+
+def old_sum(account):
+    return account.total
+
+
+class HandsOn(Renamed):
+    def check(self, message):
+        return audit(self) + message.total
+
+
+class UsedByOthers(Renamed):
+    def check(self):
+        return old_sum(self)
+
+
 class InProperty(Renamed):
     @property
     def doubled(self):
@@ -57,10 +76,10 @@ class Converted(Upgraded):
         del self.total
 
 
-REFUSED = [Renamed, RenamedTable, RenamedSetting, Upgraded]
+REFUSED = [Renamed, RenamedTable, RenamedSetting, Upgraded, HandsOn]
 
 
-@pytest.mark.parametrize("kind", [*REFUSED, Removed, Added, Dynamic, InProperty, Converted])
+@pytest.mark.parametrize("kind", [*REFUSED, Removed, Added, Dynamic, UsedByOthers, InProperty, Converted])
 def test_only_an_unused_value_beside_a_new_default_is_refused(kind):
     assert bool(why_renamed(kind, ["total"], ["total"], ())) == (kind in REFUSED)
 
@@ -109,3 +128,66 @@ def test_restart_start_and_up_refuse_the_rename_and_the_advice_keeps_the_value(t
         file.write_text(file.read_text().replace("version=1", "version=2").replace("# upgrade", UPGRADE))
         running.up(nodes)
         assert [running.zactor(each) for each in asks] == ["2", "2"]
+
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_no_start_gives_a_restored_state_to_the_later_code_that_has_renamed_its_attribute(tmp_path):
+    (tmp_path / "counters.py").write_text(COUNTERS)
+    nodes = {"one": {"kind": "./counters.py:Counter"}, "many": {"kind": "./counters.py:Counters", "shards": 1}}
+    with served(nodes, tmp_path / "counters.py") as running:
+        for line in ("ask one Add --timeout 60s", "ask many:a Add --timeout 60s", "save monday", "down"):
+            running.zactor(line)
+        (running.place.folder / "counters.py").write_text(COUNTERS.replace("total", "hits"))
+        running.zactor("up served.yaml -d --adopt-state one --adopt-state many")
+        for line in ("down", "up served.yaml -d", "down", "restore monday -t served.yaml --yes"):
+            running.zactor(line)
+
+        for flags in ("--adopt-state one", "--accepted --adopt-state many"):
+            done = running.place.run(f"zactor up served.yaml -d {flags}")
+            assert (done.code, "no longer uses the stored self.total" in done.err) == (1, True), done
+
+
+COUPONS = """
+from zactor import Actor, Keyed, Message, on
+
+class Visit(Message[None]):
+    pass
+
+class Customer(Actor, durable=True, keyed=True):
+    @on
+    def visit(self, message: Visit) -> None:
+        self.has_come = True
+        if self.key == "SPECIAL":
+            self.coupon = 50
+
+class Crowd(Actor):
+    customers: Keyed[Visit]
+
+    @on
+    async def visit(self, message: Visit) -> None:
+        for key in range(1500):
+            await self.ask(self.customers[str(key)], message)
+"""
+
+
+@pytest.mark.extra
+@pytest.mark.live
+def test_the_rename_of_an_attribute_of_one_entity_among_many_is_refused(tmp_path):
+    last = max(map(str, range(1500)), key=head_of)  # so no sample has it
+    source = COUPONS.replace("SPECIAL", last)
+    (tmp_path / "coupons.py").write_text(source)
+    nodes = {
+        "crowd": {"kind": "./coupons.py:Crowd", "links": {"customers": "customers"}},
+        "customers": {"kind": "./coupons.py:Customer", "shards": 1},
+    }
+    with served(nodes, tmp_path / "coupons.py") as running:
+        running.zactor("ask crowd Visit --timeout 60s")
+        (running.place.folder / "coupons.py").write_text(source.replace("coupon", "voucher"))
+
+        refused = [running.place.run("zactor up served.yaml --code")]
+        running.zactor("down")
+        refused.append(running.place.run("zactor up served.yaml -d"))
+
+        for done in refused:
+            assert (done.code, f"customers:{last}: Customer no longer uses" in done.err) == (1, True), done

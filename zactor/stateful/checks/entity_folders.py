@@ -46,7 +46,8 @@ def check_stored_state(
     if not instances:
         return
     for instance, objection in zip(instances, apart(_try_instances, home, topology, instances, copies), strict=True):
-        if objection and is_accepted:  # nothing is lost, and the other entities and nodes are needed
+        if objection and is_accepted and not has_new_code(home, topology, instance):
+            # Nothing is lost, and the other entities and nodes are needed.
             say(f"calls to these entities will fail: {objection}" if instance.keyed else objection)
         elif objection:
             hint = f"fix the node's code, or start it anyway: {command_name()} up --adopt-state {instance.node}"

@@ -14,11 +14,11 @@ from zactor.errors import Corrupt, Refused, UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import is_named
 from zactor.launchers.state.custodian import last_run
-from zactor.launchers.state.memory import Consent, StatePlace, place_of, read_memory
+from zactor.launchers.state.memory import Consent, StateMemory, StatePlace, place_of, read_memory
 from zactor.plugins.apart import apart, within
 from zactor.stateful.checks.runs_verdict import RunsVerdict, refusal_of_losses
 from zactor.topology.instances import kinds_in, workflows_in
-from zactor.topology.model import Instance, Topology
+from zactor.topology.model import Instance, Topology, node_name
 from zactor.topology.statekinds import state_kind, stored_shards
 
 
@@ -28,7 +28,14 @@ def environment_of(topology: Topology, instance: Instance) -> dict[str, str]:
 
 
 def has_new_code(home: Home, topology: Topology, instance: Instance) -> bool:
-    """Return whether an instance gets another class or other files than in the last run, or whether that is unknown."""
+    """Return whether an instance's code may not have run on its state yet.
+
+    That is so for another class or other files than in the last run, and for a state that a restore has brought.
+    """
+    memory = read_memory(home) or StateMemory()
+    records = [each for name, each in memory.records.items() if node_name(name) == instance.node]
+    if records and not any(map(memory.stamp_of, records)):  # only a node that runs makes a stamp
+        return True
 
     def code_in(run: Topology | None) -> tuple[str, str] | None:
         for process in () if run is None else run.processes_with([instance.name]):

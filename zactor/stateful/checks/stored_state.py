@@ -173,7 +173,7 @@ def hint_for_timers(node: str, because: str) -> str:
 # - An attribute has a new name, and no `upgrade` names the old one. Rename `self.total` to `self.hits`: `hits` gets its
 #   default, and nobody reads `total`. Each half alone is harmless, since an attribute may be added or left unused. So
 #   only a state with both halves is refused. Nobody declares attributes, so the code says which are in use. A class
-#   that hands `self` to other code, as to `setattr`, may use any attribute, and passes.
+#   that computes the names of attributes, as for `setattr`, may use any attribute, and passes.
 # - A keyed actor has become a workflow, or the other way round. Both store entities in the same way, so the node
 #   starts. But a workflow reads no attribute of an actor, and an actor continues no run.
 #
@@ -182,6 +182,35 @@ _ADVICE = (
     "Put the old class back, and run the new class in a node with a different name; or delete them with "
     "`up --discard-state NODE`"
 )
+
+
+class FormSample:
+    """Keeps one entity for each set of stored attributes, for `objection_to_unread`.
+
+    A few entities may have an attribute that no sample shows. Its new name is in no entity, so the search goes on
+    while the class has an attribute that none has stored.
+    """
+
+    def __init__(self, instance: Instance) -> None:
+        kind = registry.find(instance.kind, Path(instance.folder))
+        self._unseen = {*outline_of(kind).columns, *outline_of(kind).tables} if has_attributes(kind) else set()
+        self._forms: dict[frozenset[str], tuple[str, bytes]] = {}
+        self._count = 0
+
+    def add(self, key: str, copy: bytes) -> None:
+        names = frozenset(_attributes_in(read_copy(copy)))
+        self._forms.setdefault(names, (key, copy))
+        self._unseen -= names
+        self._count += 1
+
+    def has_each_attribute(self) -> bool:
+        return not self._unseen
+
+    def is_enough(self) -> bool:
+        return self.has_each_attribute() and self._count >= SAMPLE_COUNT
+
+    def copies(self) -> dict[str, bytes]:
+        return dict(self._forms.values())
 
 
 def objection_to_unread(instance: Instance, copies: Mapping[str, bytes]) -> str:

@@ -15,7 +15,7 @@ import inspect
 import itertools
 import sys
 from collections.abc import Iterable, Iterator, Mapping
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 import msgspec
@@ -25,6 +25,7 @@ from zactor.introspection.bytecode import closures_over, loads, names_in, start_
 from zactor.introspection.members import function_in
 from zactor.kernel.runtime import class_of
 from zactor.stateful.durable.attributes import STATE_SIZE_MAX
+from zactor.stateful.introspection.user_code import is_of_user
 from zactor.stateful.sql.scans.messages import ClassOutline
 from zactor.table import Table
 from zactor.values import tensors
@@ -37,6 +38,7 @@ _ENDS_OF_A_PATH = ("RETURN_", "RAISE_", "RERAISE", "JUMP_FORWARD", "JUMP_BACKWAR
 _ATTRIBUTE_HOOKS = ("__getattr__", "__getattribute__", "__setattr__", "__delattr__")
 _WAYS_TO_LOCALS = ("locals", "vars", "eval", "exec", "f_locals")
 _WAYS_TO_ATTRIBUTES = ("__dict__", "__setattr__", "__getstate__")
+_WAYS_TO_ANY_NAME = (*_WAYS_TO_ATTRIBUTES, "setattr", "getattr", "vars")
 _COMPUTED = object()
 """Stands for an assigned value that the bytecode does not show."""
 
@@ -147,19 +149,45 @@ def outline_of(kind: type[Actor]) -> ClassOutline:
 
 @cached_by_type
 def used_attributes(kind: type[Actor]) -> set[str] | None:
-    """Return the attributes that any method of a class reads, assigns or deletes. None: the class may use any."""
+    """Return the attributes that any method of a class reads, assigns or deletes. None: the class may use any.
+
+    If the class hands `self` to the user's functions or classes, then the attributes that these name count, too.
+    """
     used: set[str] = set()
-    for function in _functions_of(kind):
+    own = set(_functions_of(kind))
+    gives_away = False
+    for function in own:
         real = inspect.unwrap(function)
         if real is not function:  # a decorator has to pass `self` on, so only the names in its code count
             used |= names_in(function.__code__)
         code = getattr(real, "__code__", function.__code__)
         is_generated = code.co_filename.startswith("<") and code.co_name.startswith("__")  # as by `dataclass`
         if code.co_argcount and not is_generated:
-            if _gives_away(code, code.co_varnames[0]):
-                return None
+            gives_away |= _gives_away(code, code.co_varnames[0])
             used.update(_attributes_of(code, code.co_varnames[0]))
+    reached: set[FunctionType] = set()
+    for function in own if gives_away else ():
+        _add_reached(function, kind, reached)
+    for function in reached:
+        names = names_in(function.__code__)
+        if not names.isdisjoint(_WAYS_TO_ANY_NAME):
+            return None
+        if function not in own:
+            used |= names
     return used
+
+
+def _add_reached(function: FunctionType, kind: type[Actor], reached: set[FunctionType]) -> None:
+    """Add a function, and the user's functions that it names: directly, in a module, or by their class."""
+    reached.add(function)
+    names = names_in(function.__code__)
+    named: list[Any] = [vars(function).get("__wrapped__"), *map(function.__globals__.get, names)]
+    named += [vars(each).get(name) for each in named if type(each) is ModuleType for name in names]
+    classes = [base for each in named if issubclass(type(each), type) for base in inspect.getmro(each)]
+    named += [function_in(member) for each in classes for member in vars(each).values()]
+    for each in named:
+        if type(each) is FunctionType and each not in reached and is_of_user(str(each.__module__), kind.__module__):
+            _add_reached(each, kind, reached)
 
 
 def _functions_of(kind: type[Actor]) -> Iterator[FunctionType]:
