@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Sequence
+from collections.abc import Generator, Iterable, Sequence
 
 import msgspec
 
@@ -159,3 +159,24 @@ def read_footer(footer: bytes, name: SealedName) -> bytes:
     if (chunk, size, crc32c(packed)) != (name.chunk, name.size, name.crc):
         raise Corrupt(f"the footer belongs to a different chunk: {chunk:016x}, of {size} bytes")
     return packed
+
+
+def verified_file(file: str, pieces: Iterable[bytes]) -> Generator[bytes, None, bool]:
+    """Yield the pieces of a file that `zactor save` copies. Return False if it is a sealed chunk with damage."""
+    name = SealedName.parse(file)
+    if name is None:
+        yield from pieces
+        return True
+    checksums: list[int] = []
+    size = 0
+    footer = b""
+    for piece in pieces:
+        yield piece
+        content = memoryview(piece)[: name.size - size]
+        footer += piece[len(content) :]
+        if begun := size % BLOCK_SIZE:
+            checksums[-1] = crc32c(content[: BLOCK_SIZE - begun], checksums[-1])
+            content = content[BLOCK_SIZE - begun :]
+        checksums += block_checksums(content)
+        size = min(size + len(piece), name.size)
+    return footer == write_footer(name.chunk, name.size, checksums)

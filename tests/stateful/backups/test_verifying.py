@@ -11,16 +11,20 @@ import pytest
 import typer
 
 from nodes.entities.blocks import LOCATOR_SIZE, BlockWriter, index_offset_in
+from nodes.files import chunks
 from tests.launchers.keeping import operating
 from tests.live.running import eventually_in_loop
 from tests.stateful.backups.clinics import clinic, command, node
 from zactor.cli.commands.save import save
+from zactor.home.folders import Home
 from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.hold import is_held
 from zactor.launchers.backup.verifying import StateVerifier
+from zactor.launchers.state.files import states_in
 from zactor.message import encode
 from zactor.replication.snapshots import SnapshotTrailer
 from zactor.stateful.entities import rows
+from zactor.stateful.entities.shard_files import sharded_folders
 from zactor.stateful.entities.store import ENTITY
 from zactor.storage.journal import OURS, origin_of, record
 
@@ -146,6 +150,22 @@ def test_each_damaged_block_of_a_shard_is_found_in_a_stream(piece_size):
         assert faults(whole[:at]), at
 
 
+@pytest.mark.parametrize("piece_size", [1000, 65_536, 100_000, 1 << 20])
+@pytest.mark.parametrize("flipped", [(), (0,), (150_000,), (-1,), (0, None)], ids=str)
+def test_a_chunk_of_a_file_server_needs_one_whole_copy(piece_size, flipped):
+    content = bytes(range(251)) * 800
+    name = chunks.SealedName(7, len(content), chunks.content_crc(content))
+    verifier = StateVerifier(HEAD)
+    for server, offset in enumerate(flipped or [None]):
+        file = bytearray(content + chunks.write_footer(7, len(content), chunks.block_checksums(content)))
+        if offset is not None:
+            file[offset] ^= 1
+        pieces = [bytes(file[start : start + piece_size]) for start in range(0, len(file), piece_size)]
+        assert list(verifier.verified(f"own/{server}/{name}", pieces)) == pieces
+
+    assert bool(verifier.faults()) == (len(flipped) == 1)
+
+
 def test_the_identity_of_a_peer_is_verified():
     verifier = StateVerifier(HEAD)
     for name, content in (("identity", record(b"token").replace(b"t", b"T")), ("length", b"torn")):
@@ -171,6 +191,33 @@ def test_a_schedule_of_0_9_0_is_restored_with_a_hold(tmp_path, monkeypatch, is_o
             return is_held(operator.home)
 
     assert asyncio.run(is_restored_held()) == is_of_0_9_0
+
+
+@pytest.mark.parametrize("name", ["t", "south"])
+def test_only_a_topology_of_the_same_name_gets_the_keys_of_a_saved_schedule(tmp_path, name):
+    nodes = {"rounds": node("Round", shards=1)}
+
+    async def saved() -> None:
+        async with operating(tmp_path) as operator:
+            await operator.up(nodes)
+            await eventually_in_loop(lambda: "round" in clinic().calls)
+            await command(operator, "save", "first", nodes, {})
+            clinic().calls.clear()
+            await command(operator, "restore", "first", nodes, {"name": name}, yes=True)
+
+    def salts_in(state: Path) -> set[str]:
+        (folders,) = sharded_folders(state, states_in(state))
+        entries = rows.own_entries(folders.own_rows(rows.OWN + rows.SCHEDULE.encode()))
+        return {rows.schedule_in(each).salt for each in entries.values()}
+
+    asyncio.run(saved())
+    home = Home(tmp_path / ".zactor" / name, name)
+    (before,) = salts_in(tmp_path / "first" / "state")
+    (after,) = salts_in(home.state)
+
+    assert before
+    assert after
+    assert (after == before, is_held(home)) == (name == "t", name != "t")
 
 
 def without_salt(entry: type) -> type:

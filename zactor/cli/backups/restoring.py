@@ -66,7 +66,8 @@ def restore_state(
     if purges := all_purges(wanted, home, head, given.saved, listed):
         given = given_save(folder, head, files, wanted, purges)
     has_schedules = any(node.is_workflow for node in wanted.nodes.values()) and has_shards(saved)
-    doubtful = list(sharded_saves().unsalted_schedules(folder / STATE, saved)) if has_schedules else []
+    is_foreign = head.topology != wanted.name
+    doubtful = list(sharded_saves().doubtful_schedules(folder / STATE, saved, is_foreign)) if has_schedules else []
     with ExitStack() as opened:
         places = {name: opened.enter_context(each) for name, each in targets(wanted, home).items()}
         if any(place.has_state for place in places.values()):
@@ -82,7 +83,12 @@ def restore_state(
         say(note)
     if idle := sorted(given.head.nodes.keys() - kinds_of(wanted).keys()):
         say(f"the state of {', '.join(idle)} was restored, too, although {wanted.file} has no such node")
-    if doubtful:
+    if doubtful and is_foreign:
+        say(
+            f"the schedules of {', '.join(doubtful)} get other idempotency keys than in {head.topology}. A missed run "
+            "may already have been made there"
+        )
+    elif doubtful:
         say(
             f"the schedules of {', '.join(doubtful)} were stored by zactor 0.9.0 or earlier, and a missed run gets the "
             "idempotency keys of that release. If a later release has made that run already, it had other keys"

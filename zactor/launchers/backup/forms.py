@@ -63,8 +63,8 @@ class ShardedSaves(msgspec.Struct, frozen=True):
     """Does `ShardFiles.verified_snapshot`."""
     shards_without_majority: Callable[[Path, StateSurvey, Sequence[str]], Iterator[str]]
     """Yields a text for each node with a shard that has no majority without the named, absent folders."""
-    unsalted_schedules: Callable[[Path, StateSurvey], Iterator[str]]
-    """Yields each node with a schedule that 0.9.0 has stored, whose later runs may have had other idempotency keys."""
+    doubtful_schedules: Callable[[Path, StateSurvey, bool], Iterator[str]]
+    """Yields each node with a schedule whose missed run may have had other idempotency keys than it will get."""
     purges_in_save: Callable[[Path, StateSurvey], PurgeLists]
     """Returns the lists of purges in a save. Raises `Corrupt`."""
     purges_in_state: Callable[[Home, Topology], PurgeLists]

@@ -1,7 +1,7 @@
-"""Verifies the checksums of journals and snapshots while a save copies them, so that its nodes can start.
+"""Verifies the checksums of journals, snapshots and chunks while a save copies them, so that its nodes can start.
 
-A stream cannot be read again, so each file is checked as its pieces pass. Any other file of a node has no checksum
-that zactor knows.
+A stream cannot be read again, so each file is checked as its pieces pass. The segments of file servers are not checked,
+since only the metadata knows whether a damaged record there is still needed.
 """
 
 from __future__ import annotations
@@ -14,10 +14,13 @@ from zactor.errors import Corrupt
 from zactor.home.folders import CLUSTER
 from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.forms import sharded_saves
+from zactor.launchers.changes import listing
+from zactor.plugins import registry
 from zactor.storage.journal import HEADER, SIGNED, TORN_SIZE_MAX, holds_record, origin_of, scan
 from zactor.storage.length import LENGTH, JournalLength, describe_loss, length_in
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
 
+_VERIFY_CHUNK = "nodes.files.chunks:verified_file"
 _NUMBERED = re.compile(r"(journal|snapshot)\.([0-9]+)")
 _OF_A_SHARD = re.compile(r"([^/]+)(/[0-9]+)?/@shards/@([0-9]+)")
 _IN_USE = re.compile(rf"({DURABLE}/[^/]+|[^/]+(/[0-9]+)?)(/@[^/]+)*")
@@ -35,6 +38,7 @@ class StateVerifier:
         self._damage: dict[str, str] = {}  # that prevents a start
         self._damage_of_logs: dict[str, str] = {}  # outside of a log's folder, the file is a user's with such a name
         self._lost_rows: dict[str, str] = {}  # damage that costs a copy of a shard only some entities
+        self._chunks: dict[str, bool] = {}  # by the name of a chunk's file: whether any server has it whole
 
     def verified(self, path: str, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """Yield the pieces of a file, and note its damage."""
@@ -50,6 +54,9 @@ class StateVerifier:
             for piece in pieces:
                 self._lengths[folder] = length_in(piece)
                 yield piece
+        elif name.endswith(".chunk"):
+            is_whole = yield from registry.load(_VERIFY_CHUNK, None)(name, pieces)
+            self._chunks[name] = is_whole or self._chunks.get(name, False)
         elif _OF_A_SHARD.fullmatch(folder) and name.startswith("snapshot.") and _NUMBERED.fullmatch(name):
             yield from self._blocks(folder, name, pieces)
         else:
@@ -101,6 +108,8 @@ class StateVerifier:
         }
         damage |= self._damage
         faults = [f"{folder}/{text}" for folder, text in damage.items() if not _OF_A_SHARD.fullmatch(folder)]
+        if lost := [name for name, is_whole in self._chunks.items() if not is_whole]:
+            faults.append(f"the file servers have only damaged copies of {listing(lost)}; see: zactor fs fsck --verify")
         shards: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         for folder in self._sizes.keys() | damage.keys():
             if found := _OF_A_SHARD.fullmatch(folder):

@@ -2,16 +2,18 @@
 
 The rows of such a node are read from the save and sorted into the new shards. The node's first process founds all
 groups with these rows, and the copies spread from there. An unchanged node gets its saved files back as they are,
-unless purges have to be repeated in its rows. This module provides the seam `sharded_saves`.
+unless purges have to be repeated in its rows, or its schedules go to a topology with another name. This module provides
+the seam `sharded_saves`.
 """
 
 from __future__ import annotations
 
 import itertools
 import re
+import secrets
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -26,6 +28,7 @@ from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_
 from zactor.launchers.backup.forms import SHARDED_SAVES, GivenFiles, PurgeLists, ShardedSaves, check_sharding_fits
 from zactor.launchers.state.files import StateSurvey, note_for, states_in
 from zactor.live.cow_snapshot import PIECE_SIZE
+from zactor.message import encode
 from zactor.stateful.durable import homefiles
 from zactor.stateful.entities.rows import (
     OWN,
@@ -53,6 +56,7 @@ from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.statekinds import KEYED, state_kind, stored_shards
+from zactor.values.codec import decode_any
 
 _HOLDS_ROWS = re.compile(r"/@shards/@\d+/(journal\.\d+|first\.rows)$")
 
@@ -76,7 +80,8 @@ class DealtSave:
         self.notes: list[str] = []
         check_sharding_fits(head, self.saved, wanted, self._dealt)
         self._purges = self._new_purges(purges)
-        self._dealt = {name: self._as_saved(name, wanted) for name in self._purges} | self._dealt
+        self._resalted = [] if head.topology == wanted.name else list(_nodes_with_schedules(folder / STATE, self.saved))
+        self._dealt = {name: self._as_saved(name, wanted) for name in (*self._purges, *self._resalted)} | self._dealt
 
     def _new_purges(self, lists: PurgeLists) -> dict[str, list[ListedPurge]]:
         """Return the listed purges that the save does not list, by node."""
@@ -168,8 +173,10 @@ class DealtSave:
                 rows = shard_files().read_rows(folders, before, is_keyed=bool(node.keyed))
                 if node.name in self._purges:
                     rows = self._without_purged(node, rows, shard_files().read_own_rows(folders, before, is_keyed=True))
+                if node.name in self._resalted:
+                    rows = itertools.starmap(_with_new_salt, rows)
                 shard_files().write_first_rows(part / first, rows, shards, partial(_shards_of, shards))
-                if node.name not in self._purges or before != shards:
+                if node.name not in (*self._purges, *self._resalted) or before != shards:
                     self.notes.append(f"{node.name}: its keys were moved from {before} shards to {shards}")
             else:
                 home = homefiles.listed(state)[node.name]
@@ -236,15 +243,29 @@ def shards_without_majority(state: Path, saved: StateSurvey, absent: Sequence[st
                 yield f"{folders.node}, {problem}"
 
 
-def unsalted_schedules(state: Path, saved: StateSurvey) -> Iterator[str]:
-    """Yield each node of a save that has a schedule without a salt, or whose schedules cannot be read."""
+def doubtful_schedules(state: Path, saved: StateSurvey, is_foreign: bool) -> Iterator[str]:
+    """Yield each node of a save whose schedules cannot be read, lack a salt, or get a new one since it `is_foreign`."""
     for folders in sharded_folders(state, saved):
         try:
             entries = own_entries(folders.own_rows(OWN + SCHEDULE.encode()))
         except Corrupt:
             entries = None
-        if entries is None or not all(schedule_in(each).salt for each in entries.values()):
+        if entries is None or any(is_foreign or not schedule_in(each).salt for each in entries.values()):
             yield folders.node
+
+
+def _nodes_with_schedules(state: Path, saved: StateSurvey) -> Iterator[str]:
+    for folders in sharded_folders(state, saved):
+        with suppress(Corrupt):  # the node's files stay as they are, and the restore is held
+            if folders.is_keyed and any(folders.own_rows(OWN + SCHEDULE.encode())):
+                yield folders.node
+
+
+def _with_new_salt(row: bytes, value: bytes) -> Row:
+    """Give a schedule other idempotency keys than it has in the topology of the save, which may still run."""
+    if not row.startswith(OWN + SCHEDULE.encode()) or not (entry := schedule_in(decode_any(value))).salt:
+        return row, value
+    return row, encode(tuple(entry._replace(salt=f" {secrets.token_hex(8)}")))
 
 
 SAVES = SHARDED_SAVES.provider(
@@ -253,7 +274,7 @@ SAVES = SHARDED_SAVES.provider(
         damaged_shards=damaged_shards,
         verified_snapshot=lambda name, pieces: shard_files().verified_snapshot(name, pieces),
         shards_without_majority=shards_without_majority,
-        unsalted_schedules=unsalted_schedules,
+        doubtful_schedules=doubtful_schedules,
         purges_in_save=purges_in_save,
         purges_in_state=purges_in_state,
     )

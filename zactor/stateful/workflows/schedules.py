@@ -44,7 +44,7 @@ class Schedule:
 
     These idempotency keys depend on the schedule's name, the scheduled time, the calls that the run makes, and a random
     number that the schedule draws at its first start. Backups keep that number, and two topologies draw different ones.
-    A topology that you restore from the backup of another one continues it, and so has its keys.
+    `restore` draws a new one if the topology has another name than in the backup, and then starts it held.
 
     If you rename a schedule, it counts as a new schedule, and starts its first run at the next scheduled time.
 
