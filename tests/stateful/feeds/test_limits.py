@@ -230,7 +230,7 @@ class Run(Workflow, version=1):
 """
 
 
-def test_a_new_version_drops_the_items_that_it_cannot_read(monkeypatch):
+def test_a_new_version_drops_the_items_that_it_cannot_read_only_with_consent(monkeypatch):
     deployment = Deployment(monkeypatch)
     app = load(Source("", VERSIONED))
     with deployment.started({"runs": app.Run}) as stage:
@@ -242,6 +242,10 @@ def test_a_new_version_drops_the_items_that_it_cannot_read(monkeypatch):
         pytest.raises(ActorFailed, match=r"cannot read its feed: there is no class Old.*give Run version=2"),
     ):
         read(stage, "runs:1")
-    with deployment.started({"runs": load(Source("", changed.replace("version=1", "version=2"))).Run}) as stage:
+    raised = load(Source("", changed.replace("version=1", "version=2"))).Run
+    with deployment.started({"runs": raised}) as stage, pytest.raises(ActorFailed, match=r"--drop-field Run\.feed"):
+        read(stage, "runs:1")
+    monkeypatch.setattr("zactor.values.droppable_fields.accepted", {"Run.feed"})
+    with deployment.started({"runs": raised}) as stage:
         assert list(read(stage, "runs:1", 0).values()) == [Missed(2), "newer"]
         assert [each["count"] for each in stage.logged("feed_items_dropped")] == [2]

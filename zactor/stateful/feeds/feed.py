@@ -326,7 +326,7 @@ def fit_items(entries: Entries, *, may_drop: bool) -> int:
     """Write the items again with the present classes. Return the count of dropped items. Raises ValueError.
 
     The rule is that of attributes (`zactor.values.changes`).
-    An `upgrade` cannot replace an item, since readers have it already. So a new `version` drops the items up to the
+    An `upgrade` cannot replace an item, since readers have it already. So `may_drop` drops the items up to the
     last one that does not fit. The shapes are an entry of their own, beside `SHAPES`.
     """
     feed = Feed(entries)

@@ -20,6 +20,7 @@ from zactor.kernel.runtime import class_of
 from zactor.stateful.durable.entries import FEED, FEED_SHAPES
 from zactor.stateful.feeds.feed import HANDLER, RESET, Feed, fit_items
 from zactor.system.checksum import crc32c
+from zactor.values import droppable_fields
 
 if TYPE_CHECKING:
     from zactor.stateful.durable.context import DurableContext
@@ -127,10 +128,14 @@ def fit_feed(context: DurableContext, source: Entries, version: int) -> None:
     """Fit the feed in a state of that version to the present classes. Raises `UserError`."""
     cell = context.cell
     name = cell.kind.__name__
+    is_upgrade = version < class_of(cell.kind).version  # perhaps for another reason, so it is no consent
     try:
-        dropped = fit_items(source, may_drop=version < class_of(cell.kind).version)
+        dropped = fit_items(source, may_drop=is_upgrade and f"{name}.feed" in droppable_fields.accepted)
     except ValueError as problem:
-        hint = f"or give {name} version={version + 1}, which drops such items and all older ones"
+        hint = (
+            f"or give {name} version={version + 1} and deploy with `up --code --drop-field {name}.feed`, which drops "
+            "such items and all older ones"
+        )
         raise UserError(f"{name} cannot read its feed: {problem}; {hint}") from None
     context.feed = None
     context.must_write = True
