@@ -66,6 +66,7 @@ async def test_later_purges_are_repeated_also_by_a_second_restore_and_earlier_on
 
         assert "patients: 1 entity was purged again" in said
         assert "change these entities and purge them again: patients:cornelia" in said
+        assert "starts held" in said
         assert files_with(operator.home.folder, b"adalbert") == []
     await operator.up(PATIENTS)
     assert await keys(operator) == ["berenike", "cornelia"]

@@ -75,7 +75,7 @@ def restore_state(
         opened.enter_context(given.dealt(home))
         if is_rehearsal:
             places[""].add(REHEARSAL, [])
-        if doubtful:
+        if doubtful or given.has_purged_values:
             note_hold(home, is_on=True)  # first, so that no crash leaves the restored state without it
         _replace(places, given, wanted, home)
     typer.echo(f"{home.name}: restored {counted(len(files), sum(each.size for each in files))}, saved at {head.time}")

@@ -38,12 +38,14 @@ PurgeLists: TypeAlias = dict[str, dict[bytes, bytes]]
 class GivenSave(Protocol):
     """The files of a save, adapted to the topology that restores it.
 
-    `head` and `saved` describe the files, and `notes` are for the operator.
+    `head` and `saved` describe the files, and `notes` are for the operator. After `dealt`, `has_purged_values`
+    says whether the files have former values that were purged.
     """
 
     head: SaveHead
     saved: StateSurvey
     notes: list[str]
+    has_purged_values: bool
 
     def dealt(self, home: Home, /) -> AbstractContextManager[None]:
         """Prepare the files that the nodes get from the save, for a `with` block. Raises `UserError` and OSError."""
@@ -174,6 +176,7 @@ class _UnchangedSave:
         self.head = head
         self.saved = states_in(folder / STATE)
         self.notes: list[str] = []
+        self.has_purged_values = False
 
     def dealt(self, _home: Home, /) -> AbstractContextManager[None]:
         return nullcontext()

@@ -78,6 +78,7 @@ class DealtSave:
         self._dealt = {node.name: node for node in wanted.nodes.values() if self._is_dealt(node)}
         self._part: Path | None = None
         self.notes: list[str] = []
+        self.has_purged_values = False
         check_sharding_fits(head, self.saved, wanted, self._dealt)
         self._purges = self._new_purges(purges)
         self._resalted = [] if head.topology == wanted.name else list(_nodes_with_schedules(folder / STATE, self.saved))
@@ -199,6 +200,7 @@ class DealtSave:
             if row.startswith(ENTITY) and is_head(row) and key_in(row) in earlier:
                 purged_earlier.add(key_in(row))
             yield row, value
+        self.has_purged_values |= bool(repeated.reverted)
         self.notes += notes_on_purges(node.name, repeated, purged_earlier, self._receivers)
 
     @cached_property
