@@ -329,6 +329,24 @@ def every_way(made: Any, tmp_path: Path, *, has_actors: bool) -> None:
         keep(made)
 
 
+def test_a_struct_that_checks_itself_may_hold_a_container_with_a_constructor_of_its_own(tmp_path: Path) -> None:
+    source = """
+class Recent(OrderedDict):
+    def __init__(self, limit):
+        self.limit = limit
+
+class Cache(msgspec.Struct):
+    levels: list[dict[str, int]]
+
+    def __post_init__(self):
+        assert self.levels[0].limit == 3
+
+def make():
+    return Cache([Recent(3)])
+"""
+    every_way(module(source + (ACTORS + KEEPER).format(type="Cache")), tmp_path, has_actors=True)
+
+
 @pytest.mark.parametrize("spellings", [["int | str"], ["typing.Union[int, str]"], ["int | str", "str | int"]])
 def test_a_generic_model_comes_back_as_its_own_class_however_its_union_is_written(spellings: list[str]) -> None:
     pages = ", ".join(f"Page[{each}](item=1)" for each in spellings)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from decimal import Decimal
+from decimal import Context, Decimal
 from typing import Any
 
 from zactor.values.shapes import unit_of
@@ -13,7 +13,7 @@ _AS_THEY_ARE: dict[Any, tuple[type, ...]] = {
     bool: (bool,),
     int: (int,),
     float: (int, float, Decimal),
-    Decimal: (int, float, Decimal, str),
+    Decimal: (int, float, Decimal),
     bytes: (bytes,),
     bytearray: (bytes,),
     type(None): (type(None),),
@@ -32,6 +32,8 @@ def is_converted(described: TypeDescription, plain: Any) -> bool:
     if described.members:
         values = [getattr(each, "value", each) for each in described.members.values()]
         return plain.__class__ not in map(type, values) or (described.sort == "literal" and plain not in values)
+    if described.own is Decimal and isinstance(plain, str):  # "007" would lose its zeros
+        return str(Decimal(plain, Context(traps=[]))) != plain
     if described.sort == "single":
         return plain.__class__ not in _AS_THEY_ARE.get(described.own, (str, described.own))
     if isinstance(plain, list):

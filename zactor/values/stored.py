@@ -42,6 +42,7 @@ from zactor.stored_names import stored_name
 from zactor.values import arrays, classes, models, tensors
 from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
 from zactor.values.comparing import same
+from zactor.values.copying import copied
 from zactor.values.members import label_of
 from zactor.values.plain import (
     PLAIN,
@@ -78,6 +79,8 @@ EXACT_CLASSES = frozenset((datetime.date, datetime.timedelta, decimal.Decimal, u
 
 Find: TypeAlias = Callable[[str, str], type | None]
 """A function that returns the class with a module and a qualified name, or None."""
+
+_copy_of = functools.partial(copied, shares_handles=True)  # `deepcopy` would run the methods of a container's subclass
 
 
 class StoredObject(NamedTuple):
@@ -249,7 +252,7 @@ class ValueWriter:
         fields = _fields_in(value)
         if isinstance(value, msgspec.Struct) and hasattr(kind, "__post_init__"):
             try:
-                classes.made(kind, fields)
+                classes.made(kind, fields, copy_of=_copy_of)
             except Exception as problem:
                 hint = "let it accept the values that it has set, or use a dataclass"
                 raise Unkeepable(
@@ -686,7 +689,7 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
     if names is None:
         return classes.with_attributes(_without_fields(kind, fields), attributes)
     if not attributes and fields.__class__ is dict and tuple(fields) == names and not (new_names or is_model(kind)):
-        return classes.made(kind, fields)
+        return classes.made(kind, fields, copy_of=_copy_of)
 
     # The class may have changed: a field may have another name, and an attribute may have become a field.
     if isinstance(fields, dict):
@@ -704,7 +707,7 @@ def object_of(stored: StoredObject, kind: Any = None, new_names: dict[str, str] 
         else:
             fields[name] = item.plain
     is_set = [(new_names or {}).get(name, name) for name in more["set"]] if "set" in more else None
-    value = classes.made(kind, fields, is_set)
+    value = classes.made(kind, fields, is_set, _copy_of)
     return classes.with_attributes(value, {name: item for name, item in attributes.items() if name not in names})
 
 

@@ -197,6 +197,12 @@ def test_a_union_takes_the_model_that_needs_no_conversion(first, later, value, i
     assert type(converter.value(first | later, {"value": value})) is type(in_list) is (later if is_later else first)
 
 
+@pytest.mark.parametrize(("text", "value"), [("007", "007"), ("1_0", "1_0"), ("12.10", Decimal("12.10")), ("a", "a")])
+def test_a_text_becomes_the_decimal_of_a_union_only_if_it_keeps_its_characters(text, value):
+    assert Converter().value(Decimal | str, text) == value
+    assert Converter().value(Decimal | int, "007") == Decimal(7)
+
+
 # --- fields that a caller has left out
 class Address(BaseModel):
     city: str | None = None
