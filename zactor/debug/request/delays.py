@@ -177,7 +177,7 @@ class PathParts:
     def _unheld(self, got: Located, floor_ns: int) -> None:
         turns, message = got
         node = message.target
-        for boot in turns.boots:
+        for boot in reversed(turns.boots):  # the loop may read on, and so add later ones
             if boot.actor == node and floor_ns < boot.at_ns <= self.now_ns:
                 self.work(turns, boot.at_ns, node)
                 failed = turns.turn_before(node, boot)
