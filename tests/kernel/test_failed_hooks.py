@@ -52,6 +52,27 @@ def test_a_stop_that_leaves_work_undone_says_so_and_does_not_fail_the_process(no
     assert world.kernel.fatal is None
 
 
+class Family(Worker):
+    child: type[Worker]
+
+    def on_start(self) -> None:
+        self.spawn(self.child, "child")
+
+
+class ClosingFamily(Family, Closing):
+    pass
+
+
+@pytest.mark.parametrize("parent", [Family, ClosingFamily])
+@pytest.mark.parametrize("child", [RaisingAtOnce, RaisingLater])
+def test_a_stop_is_unfinished_if_the_on_stop_of_a_child_raises(parent: type, child: type) -> None:
+    world = World(node=(parent, {"child": child}))
+
+    world.stop()
+
+    assert world.reasons() == {"node": f"{UNFINISHED}the on_stop of node/child raised ValueError('it cannot close')"}
+
+
 def test_an_on_start_that_fails_is_never_resumed() -> None:
     starts = []
 

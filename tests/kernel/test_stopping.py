@@ -125,6 +125,28 @@ def test_the_mail_that_waited_is_worked_off_and_later_mail_is_not():
     assert dict(world.kernel.dead) == {"stopped": 1}
 
 
+def test_a_stop_is_unfinished_if_a_child_loses_what_its_sibling_has_told_it():
+    class First(Actor):
+        second: Ref[Job]
+
+        @on
+        async def job(self, message: Job) -> int:
+            await self.sleep(0.1)
+            self.tell(self.second, Job(takes_s=5))
+            return 1
+
+    class Pipeline(Parent):
+        def on_start(self) -> None:
+            self.child = self.spawn(First, "first", second=self.spawn(Worker, "second"))
+
+    world = World(node=(Pipeline,))
+    world.send("node", 4)
+
+    world.stop()
+
+    assert world.reasons()["node"].startswith("unfinished: 3 messages that came during the stop were left")
+
+
 def test_on_stop_gets_its_turn_when_the_mail_is_too_much():
     world = World(4, w=(Closing, {"takes_s": 0.5}))
     world.send("w", 100, takes_s=0.4)

@@ -167,6 +167,16 @@ def _is_lost_unseen(cell: Cell, mail: Mail) -> bool:
     return is_told_by_another(cell, mail) and not is_sent_again
 
 
+def _node_of(cell: Cell) -> Cell:
+    return cell if cell.parent is None else _node_of(cell.parent)
+
+
+def _count_lost_unseen(cell: Cell) -> int:
+    """Count such tells in the mailboxes of an actor and of its descendants."""
+    own = sum(_is_lost_unseen(cell, mail) for mail in cell.waiting_mail())
+    return own + sum(map(_count_lost_unseen, (cell.children or {}).values()))
+
+
 class _NodeStop:
     """The stop of one node. The node's own mail comes first, then the children's, then the grandchildren's."""
 
@@ -182,6 +192,7 @@ class _NodeStop:
         self._timeout_ns = timeout_ns
         self._counted_ns = now_ns
         self.left = self._backlogs[0].left()  # the messages at the last count
+        self.failure = ""  # the reason for the stop, if an `on_stop` has raised
         self.is_closed = False
         self._later_count = 0  # the tells that still waited when the mailbox was closed
         self.is_linked = False  # another node of the wave may still need this node
@@ -236,7 +247,7 @@ class _NodeStop:
     def close(self, now_ns: int) -> None:
         """Close the node's mailbox, and leave its last handlers and commits only a short time."""
         if not self.is_closed and self.cell.durable is None:
-            self._later_count = sum(_is_lost_unseen(self.cell, mail) for mail in self.cell.waiting_mail())
+            self._later_count = _count_lost_unseen(self.cell)
         self.is_closed = True
         self.cell.is_closed = True
         self.cell.held = True
@@ -312,12 +323,17 @@ class Stopping:
 
     def left_ns(self, cell: Cell) -> int:
         """Return the time for an `on_stop` that begins now. A child uses up the time of the node."""
-        while cell.parent is not None:
-            cell = cell.parent
-        timeout_ns = self.timeout_ns(cell.name)
-        if cell not in self.stops:
-            return timeout_ns
-        return max(self.stops[cell].end_ns - self._kernel.world.now_ns(), LEAST_NS)
+        node = _node_of(cell)
+        if node not in self.stops:
+            return self.timeout_ns(node.name)
+        return max(self.stops[node].end_ns - self._kernel.world.now_ns(), LEAST_NS)
+
+    def note_failure(self, cell: Cell, what: str) -> None:
+        """Note what has gone wrong in the `on_stop` of an actor. If its node is stopping, that stop is unfinished."""
+        node = _node_of(cell)
+        if node in self.stops:
+            whose = "its on_stop" if node is cell else f"the on_stop of {cell.name}"
+            self.stops[node].failure = f"{UNFINISHED}{whose} {what}"
 
     def gone(self, cell: Cell) -> None:
         """Note that a node has stopped. The last node of a wave starts the next wave."""

@@ -145,7 +145,7 @@ def _about(cell: Cell) -> ActorReport:
         "restarts": 0 if cell.restarts is None else cell.restarts.count,
         "waits_for": waits_for,
         "awaits": None if busy is None else awaited(busy.wait),
-        "last_error": None if cell.last_error is None else cell.kernel.hooks.masked(cell.last_error)[:ERROR_LENGTH_MAX],
+        "last_error": None if cell.last_error is None else cell.last_error[:ERROR_LENGTH_MAX],
         "status": status(cell),
     }
     if cell.durable is not None:
