@@ -37,6 +37,9 @@ OPENED = "opened"
 HANDLED = "handled"
 DID = "did"
 
+MASKED = "masked"
+"""Marks an error whose recorded text is not its whole text."""
+
 _OVERWRITTEN = LostValue("it was overwritten")
 
 
@@ -113,7 +116,7 @@ class EntityOutput(NamedTuple):
     | sort | to | kind | body |
     | --- | --- | --- | --- |
     | answer | | | the answer |
-    | error | | wire name of the failure | its text |
+    | error | `MASKED`, or nothing | wire name of the failure | its text |
     | tell | the receiver | kind of the message | the message |
     | full | the receiver whose outbox refused | | the count of messages |
     | publish | the topic | wire name of the message | the message |

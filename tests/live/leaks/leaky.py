@@ -5,7 +5,7 @@ import subprocess
 
 import structlog
 
-from zactor import Actor, Down, Failure, Ref, Refused, Secret, method, on
+from zactor import Actor, Down, Failure, Message, Ref, Refused, Secret, Workflow, method, on
 
 
 def hide_cards(_logger, _level, event):
@@ -61,6 +61,55 @@ class Leaky(Actor):
 
     def on_stop(self) -> None:
         fail(OSError, self.text_of("card", self.password) + self.password.reveal())
+
+
+class Pay(Message[None]):
+    is_refused: bool = False
+    number: int = 0
+
+
+def pay(actor, message: Pay) -> None:
+    structlog.configure(processors=[hide_cards, structlog.processors.JSONRenderer()])
+    card = str(1111222233334444 + message.number)
+    fail(Refused if message.is_refused else ValueError, actor.password.reveal() + card)
+
+
+class Account(Actor, durable=True, keyed=True):
+    password: Secret
+
+    @on
+    def pay(self, message: Pay) -> None:
+        pay(self, message)
+
+
+class Drawer(Actor):
+    password: Secret
+
+    def on_start(self) -> None:
+        pay(self, Pay())
+
+    @on
+    def pay(self, message: Pay) -> None:
+        pass
+
+
+class Till(Actor):
+    password: Secret
+
+    @method
+    async def open_drawer(self) -> None:
+        await self.ask(self.spawn(Drawer, password=self.password), Pay(), timeout_s=1)
+
+    @on
+    def pay(self, message: Pay) -> None:
+        pay(self, message)
+
+
+class Payment(Workflow):
+    password: Secret
+
+    async def run(self, message: Pay) -> None:
+        pay(self, message)
 
 
 class Front(Actor):

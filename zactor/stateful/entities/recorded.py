@@ -26,6 +26,7 @@ from zactor.recording.entities import (
     DID,
     GIVEN,
     HANDLED,
+    MASKED,
     OPENED,
     SHARED,
     GivenRow,
@@ -45,6 +46,8 @@ from zactor.stateful.entities import rows
 from zactor.stateful.entities.entity import feed_size
 from zactor.stateful.feeds.writing import append_items
 from zactor.values.codec import encoded, packed
+from zactor.values.error_texts import TEXT_LENGTH_MAX, wire_form
+from zactor.values.text import readable
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity
@@ -135,7 +138,10 @@ class EntityTap(ABC):
 
     def failed(self, error: Failure) -> None:
         """Add a failure."""
-        self.add("error", "", error.wire, str(error)[:1000].encode(errors="replace").decode())
+        self._add_error("", error.wire, str(error))
+
+    def _add_error(self, mark: str, wire: str, text: str) -> None:
+        self.add("error", mark, wire, text[:1000].encode(errors="replace").decode())
 
     def answered(self, outcome: Outcome) -> None:
         """Add the answer or the failure of a handler."""
@@ -227,6 +233,13 @@ class EntityRecorder(EntityTap):
     def is_on(self) -> bool:
         """Whether the process has a recorder. The kernel of a stage has a tap that records no entities."""
         return isinstance(self._kernel.tap, Recorder)
+
+    def failed(self, error: Failure) -> None:
+        """Add a failure with its masked and redacted text."""
+        if self.outputs is not None:
+            wire, shown, _ = wire_form(error)
+            is_whole = readable(str(error))[:TEXT_LENGTH_MAX] == shown
+            self._add_error("" if is_whole else MASKED, wire, str(error) if is_whole else shown)
 
     def opening(self, entity: Entity) -> bool:
         """Write the entries of an entity that has no object, or that this segment does not have."""

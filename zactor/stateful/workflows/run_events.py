@@ -10,6 +10,7 @@ from zactor.message import Message
 from zactor.stateful.workflows.execution import Execution
 from zactor.stateful.workflows.history import ENDED, RAISED, RETURNED, STEP, RunHeader, RunTurn
 from zactor.stateful.workflows.run_state import ERROR_LENGTH_MAX
+from zactor.values.error_texts import shown_error
 from zactor.values.secret import Secret
 from zactor.values.text import readable
 
@@ -39,7 +40,7 @@ def log_refusal(context: Entity, error: BaseException) -> None:
     The event does not pass the tap, since it is no output of the run.
     """
     kernel = context.cell.kernel
-    reason = readable(Secret.masked(f"{type(error).__name__}: {error}"))[:ERROR_LENGTH_MAX]
+    reason = readable(Secret.masked(f"{type(error).__name__}: {shown_error(str(error))}"))[:ERROR_LENGTH_MAX]
     fields = stamps(kernel.hlc, kernel.current) | {"key": context.key, "error": reason}
     context.effect(context.hold, kernel.world.log, "info", context.cell.name, "run_refused", fields)
 
