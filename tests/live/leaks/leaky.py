@@ -70,7 +70,7 @@ class Pay(Message[None]):
 
 def pay(actor, message: Pay) -> None:
     structlog.configure(processors=[hide_cards, structlog.processors.JSONRenderer()])
-    card = str(1111222233334444 + message.number)
+    card = str(11112222 * 10**8 + 33334444 + message.number)
     fail(Refused if message.is_refused else ValueError, actor.password.reveal() + card)
 
 
