@@ -52,7 +52,7 @@ def deploy_over_old_orders(running):
 
     line = "zactor state query 'select status, cents from orders' --json"
     before = running.place.run(line)
-    assert (json.loads(before.out), "1 of 1 entities" in before.err) == ({"status": None, "cents": None}, True)
+    assert (before.out, "1 of 1 entities" in before.err) == ("", True)
     running.zactor("state upgrade orders")
     assert running.place.run(line) == (0, '{"status":"paid","cents":500}\n', "")
 

@@ -81,6 +81,19 @@ def test_a_sum_takes_no_text_for_a_part_of_its_number(virtual):
     assert virtual.query("select sum(t.price) from t where key != 0")[0][0] == 7
     with pytest.raises(UserError, match="'1,250', which is not a number"):
         virtual.query("select sum(price) from t")
+    for guess in ("avg(price)", "total(t.price)", "price * 2", "sum(price + 1)"):
+        with pytest.raises(UserError, match="price has texts that are no numbers"):
+            virtual.query(f"select {guess} from t")
+    assert virtual.query("select avg(cast(price as real)) from t where key != 0")[0][0] == 3.5
+
+
+def test_a_sum_of_rounded_terms_invents_no_cents(virtual):
+    filled(virtual, h=[D("9999999999999.99")] * 3, small=[D("0.10"), D("0.20"), D("0.07")])
+
+    assert shown(virtual, "select sum(h) from t") == "29999999999999.97"
+    assert shown(virtual, "select sum(small * 3) from t") == "1.11"
+    with pytest.raises(UserError, match="is rounded, since arithmetic has only 15 digits"):
+        virtual.query("select sum(h + h) from t")
 
 
 def test_a_sum_may_outgrow_its_terms(virtual):

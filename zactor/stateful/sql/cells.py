@@ -17,6 +17,7 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
+from zactor.stateful.sql.functions import NUMBER
 from zactor.stateful.sql.numbers import INT64, SHORT_INT, SqlValue, short_float
 from zactor.values import arrays
 from zactor.values.secret import BLANK, MARK, hidden, is_secret
@@ -75,6 +76,7 @@ class SqlColumn:
         self.spellings: dict[float, Decimal] = {}
         self.places = 0  # the most decimal places of a short number
         self.has_long = False
+        self.has_words = False  # a text that is no number
         self.inner: SqlColumn | None = None
         self.json_numbers: dict[str, float] = {}  # the first numbers within JSON, by their texts
         self.sorts_by_field: dict[str, set[ValueSort]] = {}  # of the floats and Decimals within JSON
@@ -96,6 +98,7 @@ class SqlColumn:
         # The usual values come first, without a further call: a scan spends most of its time here.
         if kind is str:
             self.sorts.add("text")
+            self.has_words = self.has_words or not NUMBER.fullmatch(value)
             return hidden(value) if MARK in value else value  # type: ignore[no-any-return]
         if kind is int and -SHORT_INT < value < SHORT_INT:
             self.sorts.add("int")

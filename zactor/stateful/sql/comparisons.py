@@ -142,7 +142,7 @@ class ComparisonCheck:
                 self._check(inner, depth + 1)
                 function = token_at(tokens, index - 1).name
                 if function in _SUMS:
-                    self._check_term(inner)
+                    self._check_term(inner, is_checked_by_row=function == "sum")
                 if function in _ROUND_THEIR_ARGUMENTS and not _is_cast_to_real(tokens[index - 1 : end]):
                     self._check_digits(inner, tokens[index - 1 : end])
                 is_divided = "/" in (token_at(tokens, index - 2).text, token_at(tokens, end).text)
@@ -274,8 +274,15 @@ class ComparisonCheck:
                     return True
         return False
 
-    def _check_term(self, tokens: _Tokens) -> None:
+    def _check_term(self, tokens: _Tokens, *, is_checked_by_row: bool = False) -> None:
         operand = self._operand(tokens, 0)
+        is_name = len(tokens) == 1 or (len(tokens) == 3 and tokens[1].text == ".")
+        columns = self._columns.get(tokens[-1].name, ()) if is_name and not is_checked_by_row else ()
+        if columns and all(each.has_words for each in columns):
+            self.warnings.append(
+                f"{_shown(tokens)} has texts that are no numbers, and arithmetic would take them for numbers; "
+                "exclude such rows with a `where` clause, and write cast(x as real)"
+            )
         if operand.type == "text" and operand.text is not None and not NUMBER.fullmatch(operand.text):
             self.warnings.append(f"arithmetic takes the text {_shown(tokens)} for a number; join texts with ||")
         if operand.type == "time":

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
+from zactor.errors import UserError
 from zactor.stateful.sql.cells import SqlColumn, ValueSort
 from zactor.stateful.sql.numbers import EXACT, SHORT_INT, SqlValue, StandIns
 from zactor.stateful.sql.statement import SqlToken, token_at
@@ -45,6 +46,8 @@ class ValueOrigins:
         # `_only` is the one sort of all values, or None if the expression mixes sorts or computes.
         self._only = next(iter(sorts)) if len(sorts) == 1 and _keeps_values(tokens) else None
         self._sorts = sorts.union(*(_sorts_at(tokens, column) for column in inner))
+        is_exact = "float" not in self._sorts and all(token.text != "/" and token.name != "real" for token in tokens)
+        self._is_sum = is_exact and any(token.name == "sum" for token in tokens)
 
     def restored(self, value: SqlValue) -> object:
         """Return a value of the result with its original Python type."""
@@ -78,6 +81,11 @@ class ValueOrigins:
                 return column.spellings[value]
         # Arithmetic on Decimals has 15 right digits. But a stored float has all of its digits.
         number = Decimal(repr(value) if "float" in self._sorts or self._only else f"{value:.15g}")
+        if self._is_sum and float(f"{value:.15g}") != value and number.adjusted() + self._places >= 15:
+            raise UserError(
+                f"the sum {number} is rounded, since arithmetic has only 15 digits; round each term, as in "
+                "sum(round(a * b, 2)), or write total() for an approximate sum"
+            )
         if math.isinf(value) or abs(value) >= SHORT_INT:
             return number
         return EXACT.add(number, Decimal((0, (0,), -min(self._places, 100))))  # adds 0.00, which pads the places
