@@ -6,11 +6,13 @@ import os
 import socket
 import struct
 import sys
+from contextlib import suppress
 from functools import cache
 
 from zactor.system.probes import PATIENCE_S
 from zactor.system.sockets import knows_peers
 
+_AF_NETLINK = 16
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
 _NLM_F_REQUEST = 1
@@ -27,24 +29,20 @@ _CREDENTIALS = struct.Struct("=iII")  # ucred: process, user, group
 
 def owner_of_peer(connection: socket.socket) -> int | None:
     """Return the user of a connection's other end. None if that end is closed or elsewhere, or the system is silent."""
-    if sys.platform != "linux":
-        return None
-    try:
-        if connection.family != socket.AF_UNIX:
-            return _owner(connection.family, connection.getpeername(), connection.getsockname())
-        _, user, _ = _CREDENTIALS.unpack(
-            connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        )
-    except OSError:
-        return None
-    return user if knows_peers() else None
+    with suppress(OSError):
+        if sys.platform == "linux":
+            if connection.family != socket.AF_UNIX:
+                return _owner(connection.family, connection.getpeername(), connection.getsockname())
+            about = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+            _, user, _ = _CREDENTIALS.unpack(about)
+            return user if knows_peers() else None
+    return None
 
 
 def _owner(family: int, source: tuple[str, int], target: tuple[str, int]) -> int | None:
-    assert sys.platform == "linux"
     hosts = (socket.inet_pton(family, each[0]) for each in (source, target))
     query = _QUERY.pack(family, socket.IPPROTO_TCP, _ALL_STATES) + _ENDS.pack(source[1], target[1], *hosts, _NO_COOKIE)
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as netlink:
+    with socket.socket(_AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as netlink:
         netlink.send(_HEAD.pack(_HEAD.size + len(query), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 0, 0) + query)
         answer = netlink.recv(4096, socket.MSG_DONTWAIT)  # the kernel answers within `send`
     _, kind, *_ = _HEAD.unpack_from(answer)
