@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -61,7 +62,7 @@ def test_a_recording_that_begins_anew_has_checkpoints_of_idle_actors_and_nothing
     kernel.run()
     assert b"Main Street" in path.read_bytes()
 
-    assert LiveRecordings(kernel, path, sink).begin_anew() == []
+    assert LiveRecordings(SimpleNamespace(kernel=kernel), path, sink).begin_anew() == []
     recorder.close()
 
     assert b"Main Street" not in path.read_bytes()
