@@ -115,22 +115,19 @@ class ClientThread:
             raise problem
 
     def note_first_send(self) -> None:
-        """Have `warn_if_left_open` called when the program ends."""
+        """Have `close_if_sending` called when the program ends."""
         self.has_sent = True
         _SENDERS.add(self)
 
-    def warn_if_left_open(self) -> None:
-        """Warn if the end of the program may lose messages, which only `close` would wait for."""
+    def close_if_sending(self) -> None:
+        """Close the client if the end of the program would lose messages, for which `close` waits."""
 
         async def count_on_the_way() -> int:
             connection = self.client._joined
             return 0 if connection is None else connection.count_on_the_way()
 
         if self._pid == os.getpid() and not self._is_closed and self.wait(count_on_the_way):
-            logging.getLogger("zactor.client").warning(
-                "the program ends with an open Client, so messages that were recently passed to `send` may be lost: "
-                "write `with Client(...)`, or call `close`"
-            )
+            self.close()
 
     def _soon(self, function: Callable[[], None]) -> None:
         if self._early is None:
@@ -170,9 +167,12 @@ _SENDERS: weakref.WeakSet[ClientThread] = weakref.WeakSet()
 
 
 @atexit.register  # at the import, so that it runs after a program's own `atexit.register(client.close)`
-def _warn_of_open_senders() -> None:
+def _close_open_senders() -> None:
     for thread in list(_SENDERS):
-        thread.warn_if_left_open()
+        try:
+            thread.close_if_sending()
+        except OutcomeUnknown as problem:
+            logging.getLogger("zactor.client").warning("%s", problem)
 
 
 class _Call(Generic[A]):

@@ -219,7 +219,7 @@ class StageAsyncClient(AsyncClient):
 class _StageThread:
     """Replaces the `ClientThread` of a `Client`. The test's own thread runs the loop while it waits."""
 
-    has_sent = True  # so that `send` plans no warning for the end of the program
+    has_sent = True  # so that `send` plans nothing for the end of the program
 
     def __init__(self, clients: StageClients, cell: Cell) -> None:
         self.client = clients.connect(cell)
