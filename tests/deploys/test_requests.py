@@ -156,8 +156,15 @@ def dropping(topology: Topology) -> list[tuple[str, ...]]:
 def test_a_silent_process_is_restarted_unless_it_is_gone_or_out_of_reach(commands, state, goes_back, code, restarted):
     commands.silence("a/0", state)
 
-    assert (commands.back() if goes_back else commands.up()) == OK
+    assert (commands.back() if goes_back else commands.up()) == (FAILED if state == "away" else OK)
     assert (commands.codes()[0], commands.steps) == (code, [B, restarted])
+
+
+def test_a_restart_of_all_changed_nodes_fails_if_a_host_is_away(commands: Commands) -> None:
+    commands.silence("a/0", "away")
+
+    assert commands.restart() == FAILED
+    assert commands.steps
 
 
 @pytest.mark.parametrize("state", ["hung", "no answer"])

@@ -185,9 +185,12 @@ def _load_code(
     survey = CodeSurvey({}, {}, set())
     if verb == "restart" or present is not None:
         survey = survey_code(home, timeout_s if is_changed else min(timeout_s / 4, PATIENCE_S))
+    unreached: dict[str, str] = {}
     if is_changed:
         topology = home.read_run(lock.run)
         nodes = changed_nodes(topology, survey)
+        away = (each for each in topology.processes if survey.unknown.get(each.name) == "away" and not is_dry)
+        unreached = {name: "its host does not answer" for each in away for name in survey.running_in(each, topology)}
         for name in command.halts.causes_for(nodes):  # it has no old code, but must start before others are stopped
             if name in topology.homes() and name not in (*nodes, *survey.stopped, *survey.ready):
                 typer.echo(f"~ {name}: its last start has failed")
@@ -222,7 +225,7 @@ def _load_code(
     if not meant or is_dry:
         typer.echo(f"nothing was done: {len(meant)} to restart" if meant else "nothing to restart: no code has changed")
     if is_dry or not (meant or codes):
-        return RequestOutcome()
+        return RequestOutcome(failed=unreached)
 
     def take(step: DeployStep) -> RequestOutcome:
         if not step.nodes:
@@ -237,6 +240,7 @@ def _load_code(
         plan.carry_out(take, outcome)
         if is_changed and not outcome.failed:
             command.use_code(codes)
+    outcome.failed |= unreached
     return outcome
 
 
