@@ -7,7 +7,6 @@ DuckDB reads SQLite files by an extension, which no test downloads. ZACTOR_TEST_
 
 import asyncio
 import contextlib
-import json
 import os
 import shutil
 import sqlite3
