@@ -198,6 +198,16 @@ def test_a_setting_that_cannot_be_checked_is_refused(annotation: Any, text: str,
         by_topology(annotation, text)
 
 
+class Lenient(pydantic.BaseModel):
+    retries: int = 3
+
+
+def test_a_model_in_a_setting_ignores_no_misspelt_field() -> None:
+    assert by_topology(list[Lenient], "[{retries: 5, comment: a}]") == [Lenient(retries=5)]
+    with pytest.raises(UserError, match=r"retrys: no field has this name\. Did you mean 'retries'"):
+        by_topology(list[Lenient], "[{retrys: 5}]")
+
+
 @pytest.mark.parametrize(
     ("annotation", "text", "value"),
     [

@@ -8,6 +8,7 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
+from zactor.values.given_fields import declared_keys, ignored_keys
 from zactor.values.text import did_you_mean, join, word
 from zactor.values.words import WrongValueError, form_of, typed
 
@@ -55,6 +56,11 @@ def convert_settings(kind: type[Actor], raw: dict[str, Any]) -> tuple[dict[str, 
             problems.append(SettingProblem((name, *error.path), str(error)))
         except Exception as error:  # its text may have a secret
             problems.append(SettingProblem((name,), f"a validator of this setting raised {type(error).__name__}"))
+        else:  # pydantic ignores any unknown key, and so a misspelt field would keep its default
+            for path in ignored_keys(converted[name], value, (name,)):
+                known = declared_keys(setting.type)
+                if path[-1] not in known and (hint := did_you_mean(str(path[-1]), known)):
+                    problems.append(SettingProblem(path, "no field has this name.", hint, of_key=True))
     for name, setting in about.settings.items():
         if name not in raw and setting.default is msgspec.UNSET:
             text = f"missing: {kind.__name__} needs this setting: {form_of(setting.type)}"
