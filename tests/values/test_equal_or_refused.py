@@ -19,6 +19,7 @@ from zactor.message import detached
 from zactor.units import Duration, Nanoseconds
 from zactor.values import codec, stored, words
 from zactor.values.classes import without_imports
+from zactor.values.plain import Unkeepable
 
 if HAS_PLATFORM:
     from tests.stateful.durable.harness import Ground
@@ -27,6 +28,30 @@ if HAS_PLATFORM:
 def sent(value: Any, kind: Any, reader: Any = None) -> Any:
     reader = reader or kind
     return codec.read(codec.decoder(reader), reader, codec.encoded(codec.packed(value, kind)))
+
+
+@pytest.mark.parametrize(
+    ("declared", "written"),
+    [
+        ("float", "{}"),
+        ("float | None", "{}"),
+        ("float | str", "{}"),
+        ("list[float]", "[0.5, {}]"),
+        ("tuple[str, float]", "('a', {})"),
+        ("dict[str, float]", "dict(a={})"),
+    ],
+)
+def test_a_float_rounds_no_whole_number(declared: str, written: str) -> None:
+    made = module(f"""
+class Held(msgspec.Struct):
+    value: {declared}
+fitting, long = Held({written.format("2**60")}), Held({written.format("2**60 + 1")})
+""")
+
+    assert sent(made.fitting, made.Held) == made.fitting
+    with pytest.raises(Unkeepable, match=r"Held\.value: a float would round this whole number"):
+        sent(made.long, made.Held)
+    assert sent(2**60 + 1, float | int) == 2**60 + 1
 
 
 @pytest.mark.platform
