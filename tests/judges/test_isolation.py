@@ -237,7 +237,8 @@ def check_agreement(seeds: range) -> Counter[tuple[str, str]]:
         verdict = judge_named(level)(operations, None)
         words[level, verdict.word] += 1
 
-        assert verdict.word == ("ok" if has_order(operations, level) else "violation"), (seed, level)
+        fitting = "ok" if any(each.outcome == "ok" for each in operations) else "unknown"
+        assert verdict.word == (fitting if has_order(operations, level) else "violation"), (seed, level)
     return words
 
 

@@ -313,15 +313,17 @@ def test_a_long_list_of_evidence_is_cut() -> None:
 def calls(draw: st.DrawFn) -> list[Operation]:
     """Any history of a register with few values: each event ends an operation, or begins one."""
     history = History(lambda: 0)
-    under_way: list[int] = []
+    under_way: dict[int, list[int | None]] = {}  # the possible results
     for index in range(draw(st.integers(1, 9))):
         for operation in list(under_way):
             if draw(st.booleans()):
-                under_way.remove(operation)
-                history.complete(operation, draw(st.sampled_from([None, 1, 2])))
+                history.complete(operation, draw(st.sampled_from(under_way.pop(operation))))
         written = draw(st.sampled_from([None, 1, 2]))
         client = f"c{index}"
-        under_way.append(history.invoke(client, "write", written) if written else history.invoke(client, "read"))
+        if written:
+            under_way[history.invoke(client, "write", written)] = [None]
+        else:
+            under_way[history.invoke(client, "read")] = [None, 1, 2]
     return history.operations()
 
 
@@ -333,7 +335,8 @@ def test_any_history_is_judged_as_brute_force_judges_it(operations: list[Operati
 
     verdict = judge_order(operations, model, LINEARIZABLE)
 
-    assert (verdict.word == "ok") == is_ordered(operations, model.initial, model.step, in_real_time)
+    assert (verdict.word != "violation") == is_ordered(operations, model.initial, model.step, in_real_time)
+    assert verdict.word != "unknown" or all(each.outcome != "ok" for each in operations)
 
 
 @settings(max_examples=20)
