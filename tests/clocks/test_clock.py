@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from zactor.clocks.clock import FOREVER_NS, SLEW_PPM, UNSYNCED, Clock, Interval, Lease, Steering
+from zactor.recording.values import extension, thaw
+from zactor.values import stored
 
 SECOND_NS = 1_000_000_000
 
@@ -125,3 +128,17 @@ def test_an_interval_does_not_end_before_it_begins() -> None:
         Interval(5, 4, "synced")
     with pytest.raises(AssertionError, match="does not end before"):
         Steering(0, 5, 5, 4, 0, 0)
+
+
+def test_an_inverted_interval_that_0_9_0_has_stored_opens_and_bounds_nothing() -> None:
+    in_message = b"\x93\x05\x04\xa6synced"
+    in_state = (
+        b"\x93\xd6\x06dict\x91\xa1a\x91\x94\xc7\x05\x06class\xb3zactor.clocks.clock\xa8Interval"
+        b"\x83\xa8earliest\x05\xa6latest\x04\xa6status\xa6synced"
+    )
+    in_recording = b"\xc7/\x01\x94\xa6struct\xb3zactor.clocks.clock\xa8Interval\x93\x05\x04\xa6synced"
+
+    assert msgspec.msgpack.decode(in_message, type=Interval) == UNSYNCED
+    assert stored.loads(in_state) == {"a": UNSYNCED}
+    assert thaw(msgspec.msgpack.decode(in_recording, ext_hook=extension)) == UNSYNCED
+    assert stored.loads(stored.dumps(Interval(4, 5, "holdover"))) == Interval(4, 5, "holdover")

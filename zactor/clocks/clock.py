@@ -13,7 +13,7 @@ Each kernel has one `Clock`. Actors read it through `self.clock` (`zactor.contex
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -37,7 +37,15 @@ Status = Literal["synced", "holdover", "unsynced"]
 """The state of a clock: it follows a source, its source is lost and its interval grows, or it has no time at all."""
 
 
-class Interval(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class _CheckedBounds(msgspec.StructMeta):
+    """The metaclass of `Interval`. Its assertion holds for code that calls the class, which a decoder does not do."""
+
+    def __call__(cls, earliest: int, latest: int, status: Status) -> Any:  # noqa: N805 - a metaclass
+        assert earliest <= latest, "an interval does not end before it begins"
+        return super().__call__(earliest, latest, status)
+
+
+class Interval(msgspec.Struct, metaclass=_CheckedBounds, frozen=True, array_like=True, gc=False):
     """An interval that contains the true time, in nanoseconds since 1970."""
 
     earliest: int
@@ -45,7 +53,14 @@ class Interval(msgspec.Struct, frozen=True, array_like=True, gc=False):
     status: Status
 
     def __post_init__(self) -> None:
-        assert self.earliest <= self.latest, "an interval does not end before it begins"
+        if self.earliest > self.latest:  # stored data may have such an interval, which says nothing about the time
+            for name, value in msgspec.structs.asdict(UNSYNCED).items():
+                msgspec.structs.force_setattr(self, name, value)
+
+    @classmethod
+    def _from_stored_fields(cls, fields: dict[str, Any]) -> Interval:
+        """Make an interval as a decoder does, from fields that were stored or recorded."""
+        return msgspec.convert([fields[name] for name in cls.__struct_fields__], cls)
 
     def off_ns(self, time_ns: int) -> int:
         """Return how many nanoseconds `time_ns` lies outside the interval.

@@ -422,6 +422,8 @@ def _instance(tag: str, kind: Any, items: list[Any], more: list[Any]) -> Any:
     if tag == "struct" and is_struct(kind):
         names = [name for name, _ in names_of(kind)][: len(items)]  # fields that were appended since get their defaults
         fields = dict(zip(names, items, strict=True))
+        if hasattr(kind, "_from_stored_fields"):
+            return classes.made(kind, fields)
         return classes.with_attributes(kind(**fields), fields)  # undo any change by `__post_init__`
     raise NotRecordable(
         f"cannot rebuild a recorded value: the definition of its class {kind.__qualname__} has changed too much (for "
