@@ -73,6 +73,13 @@ class ReplayWorld:
         pass
 
 
+class SimulatedReplayWorld(ReplayWorld):
+    """The world of a replay of a simulation, whose recording also has the faults that an actor has drawn."""
+
+    def draw_restore_failure(self) -> None:
+        pass
+
+
 class IdleTap:
     """A `Tap` that notes nothing. A replay adds the calls that it must answer or compare."""
 

@@ -18,7 +18,7 @@ SIMULATED = "the fault fail_restore has broken the snapshot off"
 
 @runtime_checkable
 class FailingRestores(Protocol):
-    """An optional part of a world, which only a simulation has."""
+    """An optional part of a world, which only a simulation and its replay have."""
 
     def draw_restore_failure(self) -> int | None:
         """Return after how many parts the restore that begins now fails, or None."""
@@ -27,7 +27,9 @@ class FailingRestores(Protocol):
 def drawn_failure(cell: Cell) -> int:
     """Return after how many parts an actor's restore fails, or `NO_FAILURE`. A replay gets the recorded number."""
     world = cell.kernel.world
-    drawn = world.draw_restore_failure() if isinstance(world, FailingRestores) else None
+    if not isinstance(world, FailingRestores):
+        return NO_FAILURE
+    drawn = world.draw_restore_failure()
     count = NO_FAILURE if drawn is None else drawn
     return count if cell.kernel.tap is None else int(cell.kernel.tap.reading(cell, count))
 

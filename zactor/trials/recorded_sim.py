@@ -90,7 +90,8 @@ def _run_into(
         name = f"{file_stem(kernel.process)}.{kernel.incarnation}.rec"
         recordings[name] = MemoryRecording()
         notes = client_notes if kernel.process.startswith("@") else {}
-        Recorder(kernel, recordings[name], lambda: {"run": folder.name, "instances": list(instances), **notes})
+        about = {"run": folder.name, "is_simulated": True, **notes}
+        Recorder(kernel, recordings[name], lambda: {**about, "instances": list(instances)})
 
     lines = Lines(folder / LOG)
 
