@@ -85,7 +85,7 @@ async def _put_file(files: FilesClient, local: str, path: str, options: CopyOpti
         status = os.fstat(source.fileno())
         is_regular = stat.S_ISREG(status.st_mode)  # a pipe has neither a size nor permissions
         size = status.st_size if is_regular else None
-        mode = stat.S_IMODE(status.st_mode) if is_regular else None
+        mode = stat.S_IMODE(status.st_mode) if is_regular and await trees.mode_of(files, path) is None else None
         with progress_bar(path, size, quiet=options.quiet) as progress:
             store = files.append if appends else files.put
             await store(read_pieces(source), path, size=size, mode=mode, progress=progress)

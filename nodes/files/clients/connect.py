@@ -371,9 +371,9 @@ class Files:
 
     # --- folders
     def copy(self, source: str, to: str, *, progress: Progress | None = None) -> Stat:
-        """Copy a file atomically, with its mode and attributes, and return the `Stat` of the copy.
+        """Copy a file atomically, with its attributes, and return the `Stat` of the copy.
 
-        The two files share their stored content.
+        The two files share their stored content. A replaced file keeps its mode, and a new file gets the source's.
         """
         return self.run(lambda files: trees.copy(files, source, to, progress=progress))
 

@@ -20,6 +20,7 @@ import threading
 import warnings
 import weakref
 from collections import deque
+from collections.abc import Iterator
 from contextlib import suppress
 from types import TracebackType
 from typing import IO, TYPE_CHECKING, Any, Self
@@ -218,6 +219,9 @@ _writers: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
 _collected: deque[Any] = deque()
 """The files that were collected without `close`, and are still to be closed."""
 
+_failures: deque[tuple[int, str]] = deque()
+"""The id of the process and the error for each unclosed file that is not stored, until the program has been told."""
+
 _collector = threading.local()
 """Has the `phase` of the garbage collector in each thread."""
 
@@ -244,28 +248,35 @@ def _close_dropped(file: Any) -> None:
 
 
 def _close_unclosed(file: Any) -> None:
-    """Close a file that its program has not closed. No caller is left to get an error."""
+    """Close a file that its program has not closed. No caller is left, so `close_collected` raises the error."""
     if file.opener == os.getpid() and not file.closed:  # a forked child must not store its parent's file
         is_reader = file.readable()
         try:
             file.close()
         except (OSError, RuntimeError) as error:  # the second: its client is closed, or is from before a fork
             if not is_reader:
+                _failures.append((os.getpid(), str(error)))
                 warnings.warn(f"a file that was never closed is not stored: {error}", RuntimeWarning, stacklevel=1)
 
 
 def close_collected() -> None:
-    """Close the files that the garbage collector has found unclosed."""
+    """Close the files that the garbage collector has found unclosed. Raises OSError once for a file that is lost."""
+    for file in _drained(_collected):
+        _close_unclosed(file)
+    if errors := [error for process, error in _drained(_failures) if process == os.getpid()]:
+        raise OSError(errno.EIO, f"a file that was never closed is not stored: {'; '.join(errors)}")
+
+
+def _drained(queue: deque[Any]) -> Iterator[Any]:
     with suppress(IndexError):
         while True:
-            _close_unclosed(_collected.popleft())
+            yield queue.popleft()
 
 
 def close_writers() -> None:
     """Close all written files, since the program ends."""
+    _collected.extend(_writers.values())
     close_collected()
-    for file in list(_writers.values()):
-        _close_unclosed(file)
 
 
 class _Abandoned(Exception):

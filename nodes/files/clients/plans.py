@@ -72,6 +72,7 @@ class TransferStep(msgspec.Struct, frozen=True):
     found: Stat | LocalStat  # describes the source
     level: int  # 0 for the source of the pair, 1 for its entries, and so on
     number: int  # the position among the steps of all pairs
+    replaces: bool = False  # whether the target exists
 
 
 class RefusedStep(msgspec.Struct, frozen=True):
@@ -256,7 +257,7 @@ class TransferPlanner:
         if found.kind == "link" and candidate.level and self._follows_files:
             source, found = await self._follow_link(source, found, to_folders=False)
         read_by = self._read_by.setdefault(source, NEVER)
-        step = TransferStep(source, target, found, candidate.level, self._step_count)
+        step = TransferStep(source, target, found, candidate.level, self._step_count, existing is not None)
         earlier = self._written_by.get(target)
         # A folder that is at its target has no step. But its entries are sources, which other steps must not replace.
         is_at_target = source == target and self._sources is self._targets

@@ -24,7 +24,7 @@ from zactor.errors import Failure, Refused
 from zactor.storage.atomic import is_no_file
 
 from ..chunks import block_checksums, seal_crc
-from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotFound, NotUpgraded
+from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotAFolder, NotFound, NotUpgraded
 from ..operations import Denied, MakeLink, Remove, Rename, Stat
 from ..paths import join as join
 from .client import FilesClient
@@ -103,20 +103,34 @@ async def remove_tree(files: FilesClient, path: str) -> int:
 
 
 async def copy(files: FilesClient, source: str, to: str, *, progress: Progress | None = None) -> Stat:
-    """Copy one file with its mode and attributes. The copy appears whole or not at all, and shares the content.
+    """Copy one file with its attributes. A replaced file keeps its mode, and a new one gets the source's.
 
-    Until the metadata servers have enabled that, the bytes are copied through the client.
+    The copy appears whole or not at all, and shares the content. Until the metadata servers have enabled that, the
+    bytes are copied through the client.
     """
+    return await _copy(files, source, to, await mode_of(files, to), progress)
+
+
+async def mode_of(files: FilesClient, path: str) -> int | None:
+    """Return the mode of the file at `path`, or None if there is no file."""
     try:
-        stat = await files.copy(source, to)
+        found = await files.stat(path)
+    except (NotFound, NotAFolder):
+        return None
+    return found.mode if found.kind == "file" else None
+
+
+async def _copy(files: FilesClient, source: str, to: str, mode: int | None, progress: Progress | None) -> Stat:
+    try:
+        stat = await files.copy(source, to, mode=mode)
     except NotUpgraded:
-        return await _copy_bytes(files, source, to, progress)
+        return await _copy_bytes(files, source, to, mode, progress)
     if progress is not None:
         progress(stat.size)
     return stat
 
 
-async def _copy_bytes(files: FilesClient, source: str, to: str, progress: Progress | None) -> Stat:
+async def _copy_bytes(files: FilesClient, source: str, to: str, mode: int | None, progress: Progress | None) -> Stat:
     async with await files.open(source) as reader:
 
         async def pieces() -> AsyncIterator[bytes]:
@@ -125,7 +139,8 @@ async def _copy_bytes(files: FilesClient, source: str, to: str, progress: Progre
 
         found = reader.stat
         attributes = dict(found.attributes)
-        return await files.put(pieces(), to, size=found.size, mode=found.mode, attributes=attributes, progress=progress)
+        mode = found.mode if mode is None else mode
+        return await files.put(pieces(), to, size=found.size, mode=mode, attributes=attributes, progress=progress)
 
 
 async def copy_tree(files: FilesClient, source: str, to: str, *, progress: TreeProgress | None = None) -> TreeReport:
@@ -154,7 +169,7 @@ async def copy_planned(files: FilesClient, plan: TransferPlan, *, progress: Tree
 async def put_tree(
     files: FilesClient, local: Path, path: str, *, resume: bool = False, progress: TreeProgress | None = None
 ) -> TreeReport:
-    """Store a local file or folder as `path`, with links and modes.
+    """Store a local file or folder as `path`, with links. A new name gets the local mode, and others keep theirs.
 
     `resume` skips files that are stored already with the same size and checksum.
     """
@@ -364,7 +379,8 @@ class _TransferPool:
 
 # --- single steps of a plan. Those for files return False if they skip the file.
 async def _copy_step(files: FilesClient, step: TransferStep, pool: _TransferPool) -> bool:
-    await copy(files, step.source, step.target, progress=pool.file_progress())
+    mode = await mode_of(files, step.target) if step.replaces else None
+    await _copy(files, step.source, step.target, mode, pool.file_progress())
     return True
 
 
@@ -374,7 +390,8 @@ async def _put_step(files: FilesClient, step: TransferStep, pool: _TransferPool,
         return False
     with local.open("rb") as source:
         before = os.fstat(source.fileno())
-        await files.put(source, step.target, size=before.st_size, mode=step.found.mode, progress=pool.file_progress())
+        mode = None if step.replaces else step.found.mode
+        await files.put(source, step.target, size=before.st_size, mode=mode, progress=pool.file_progress())
         if was_written(source, before):
             await check_unmixed(files, local, step.target)
     return True

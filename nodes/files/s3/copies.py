@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl
 
 from ..clients.client import Reader
 from ..clients.plans import StoredSide
+from ..clients.trees import mode_of
 from ..messages import READ_SIZE, NotFound, NotUpgraded, OtherVersion
 from ..operations import Part, Stat
 from . import checksums
@@ -144,7 +145,8 @@ async def _copy(
         attributes_of_copy = attributes | await _attributes_of_content(reader, wanted)
         # The source may have been replaced since it was opened. Then only the reader still has the bytes.
         with contextlib.suppress(NotUpgraded, OtherVersion, NotFound):
-            return await request.files.copy(original, path, attributes=attributes_of_copy, **options)
+            mode = await mode_of(request.files, path)
+            return await request.files.copy(original, path, mode=mode, attributes=attributes_of_copy, **options)
     also = wanted or checksums_of(found)
     return await store_copy(request, reader, (0, found.size), path, attributes, also, **options)
 

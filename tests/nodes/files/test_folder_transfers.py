@@ -184,6 +184,27 @@ async def test_a_large_file_goes_to_its_sink_before_all_of_it_is_fetched():
     assert (sink.getvalue() == 2 * BYTES, fetched[0] < fetched[-1]) == (True, True)
 
 
+@pytest.mark.parametrize("command", ["put", "put -r", "cp", "cp -r", "copy"])
+def test_a_private_file_stays_private_when_a_copy_replaces_it(files, tmp_path, command):
+    (tmp_path / "open").mkdir()
+    (tmp_path / "open/a").write_bytes(b"new")
+    (tmp_path / "open/a").chmod(0o664)
+    files.put_tree(tmp_path / "open", "/open")
+    files.mkdir("/to/open", parents=True)
+    files.put(b"old", "/to/open/a", mode=0o600)
+    source, target = ("/open", "/to") if "-r" in command else ("/open/a", "/to/open/a")
+    options = CopyOptions(recursive="-r" in command)
+
+    if command == "copy":
+        files.copy(source, target)
+    elif "put" in command:
+        files.run(lambda client: cli_transfers.put(client, [f"{tmp_path}{source}"], target, options))
+    else:
+        files.run(lambda client: cli_transfers.copy(client, [source], target, options))
+
+    assert (files.read("/to/open/a"), files.stat("/to/open/a").mode) == (b"new", 0o600)
+
+
 def test_put_keeps_the_mode_of_a_file_and_not_that_of_a_pipe(files, tmp_path):
     fill_local(tmp_path, {"/file": b"1"})
     (tmp_path / "file").chmod(0o751)

@@ -370,6 +370,19 @@ def test_a_file_that_is_never_closed_is_stored(fs: ZactorFileSystem, is_in_cycle
     assert (gzip.decompress if compression else bytes)(fs.cat("/new/a")) == b"x" * size
 
 
+def test_the_next_call_fails_if_a_file_that_is_never_closed_cannot_be_stored(fs: ZactorFileSystem) -> None:
+    file = fs.open("/taken", "xb")
+    file.write(b"lost")
+    fs.pipe("/taken", b"first")
+
+    with pytest.warns(RuntimeWarning, match="never closed"):
+        del file
+
+    with pytest.raises(OSError, match=r"a file that was never closed is not stored: .*/taken"):
+        fs.exists("/other")
+    assert fs.cat("/taken") == b"first"
+
+
 def test_the_files_that_a_program_leaves_open_are_stored_at_its_end(fs: ZactorFileSystem) -> None:
     program = """import fsspec
 fs = fsspec.filesystem("zactor", topology="fsspec")
