@@ -15,7 +15,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Sequence
 from contextlib import closing
-from itertools import groupby, pairwise
+from itertools import groupby
 from typing import Any, Generic, TypeVar
 
 from msgspec.structs import replace
@@ -542,16 +542,8 @@ def _check_transaction(transaction: op.Transaction) -> None:
         )
     for part in (*transaction.conditions, *transaction.success, *transaction.failure):
         _check_fields(part)
-    for steps in (transaction.success, transaction.failure):
-        _check_deletes([step for step in steps if isinstance(step, op.Delete)])
-
-
-def _check_deletes(deletes: list[op.Delete]) -> None:
-    """Refuse deletes whose ranges overlap. The store cannot: it must apply a logged entry as it always has."""
-    ranges = sorted((step for step in deletes if not empty_range(step.key, step.end)), key=lambda step: step.key)
-    for first, second in pairwise(ranges):
-        if op.is_in(second.key, first.key, first.end):
-            raise op.Conflicting(f"two deletes of the transaction overlap at {second.key!r}; merge them into one")
+    if (key := op.deleted_twice(transaction)) is not None:
+        raise op.Conflicting(f"two deletes of the transaction overlap at {key!r}; merge them into one")
 
 
 def _check_fields(request: Any) -> None:

@@ -15,6 +15,7 @@ A *range* is `key` and `end`, as etcd's `key` and `range_end`:
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Annotated, Literal, TypeAlias
 
 import msgspec
@@ -248,6 +249,17 @@ class Transaction(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
     conditions: Annotated[tuple[Condition, ...], msgspec.Meta(max_length=CONDITIONS_MAX)] = ()
     success: Annotated[tuple[Step, ...], msgspec.Meta(max_length=STEPS_MAX)] = ()
     failure: Annotated[tuple[Step, ...], msgspec.Meta(max_length=STEPS_MAX)] = ()
+
+
+def deleted_twice(transaction: Transaction) -> bytes | None:
+    """Return the first key at which two deletes of one outcome overlap, or None."""
+    for steps in (transaction.success, transaction.failure):
+        deletes = [step for step in steps if isinstance(step, Delete) and is_in(step.key, step.key, step.end)]
+        ranges = [step for step in deletes if step.key or step.end is not None]  # the empty key cannot exist
+        for first, second in pairwise(sorted(ranges, key=lambda step: step.key)):
+            if is_in(second.key, first.key, first.end):
+                return second.key
+    return None
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True, tag="grant"):

@@ -28,6 +28,9 @@ METHODS = ("apply", "end_session", "query", "events", "snapshot", "restore", "di
 RENUMBER = "_renumber_after_recovery"
 """The method of a machine that can replace the indices that it has given to clients. Only `kv.store` has it."""
 
+SCREEN = "_screen_for_log"
+"""The method of a machine that can replace a change before it enters the log. Only `kv.store` has it."""
+
 BUGS = (Exception, SystemExit)
 """The exceptions that are bugs of a machine. Libraries such as argparse raise `SystemExit`."""
 

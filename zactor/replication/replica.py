@@ -20,6 +20,7 @@ from zactor.context import Later
 from zactor.errors import Failure, Overloaded
 from zactor.message import Message
 
+from .machine_guard import SCREEN
 from .messages import EndSession, Renew, SessionExpired, Submit
 from .session_records import encode_change, encode_end, encode_open, encode_own
 from .sessions import Sessions, Standing
@@ -79,6 +80,7 @@ class RequestHandler:
         self, actor: Actor, sessions: Sessions, *, lease_ns: int, may_answers_change: Callable[[], bool] = lambda: False
     ) -> None:
         self.sessions = sessions
+        self._screen: Callable[[bytes], bytes] | None = getattr(sessions.guard.machine, SCREEN, None)
         self._actor = actor
         self._lease_ns = lease_ns
         self._heard: dict[int, int] = {}  # the time of each session's last request
@@ -143,6 +145,9 @@ class RequestHandler:
             self.sessions.withdraw(*submit_id)
             later.fail(Overloaded(f"{self._waiting_size} bytes of changes wait for the log"))
         elif standing is Standing.NEW:
+            if self._screen is not None:
+                bodies = tuple(map(self._screen, message.bodies))
+                message = msgspec.structs.replace(message, bodies=bodies)  # type: ignore[type-var]
             change = PendingChange(encode_change(message), later, submit_id, len(message.bodies))
             self._under_way[submit_id] = change
             self._enqueue(change)

@@ -128,6 +128,19 @@ def test_deletes_that_overlap_are_refused_before_they_are_sent(virtual: Stage, d
     Town(virtual).run(script)
 
 
+@pytest.mark.parametrize("key", [b"", b"a"])
+def test_the_leader_refuses_deletes_that_overlap_if_the_client_does_not(virtual: Stage, monkeypatch, key) -> None:
+    monkeypatch.setattr("nodes.kv.client.check_limits", lambda _request: None)
+
+    async def script(client: KvClient) -> None:
+        await client.put(b"a", b"kept")
+        with pytest.raises(op.Conflicting):
+            await client.transaction(success=[op.Delete(key, b"c"), op.Delete(key, b"b")])
+        assert [item.value for item in (await client.range(b"", b"")).items] == [b"kept"]
+
+    Town(virtual).run(script)
+
+
 class Between:
     """Before the last page: one key of the first page changes, one goes away, and there is a new one."""
 
