@@ -12,7 +12,9 @@ from decimal import Decimal
 
 import pytest
 
+from nodes.paxos.admin import PaxosAdmin
 from nodes.paxos.messages import Resign
+from nodes.raft.admin import RaftAdmin
 from nodes.raft.messages import Transfer
 from tests.nodes.raft.peers import Peers
 from tests.replication import groups
@@ -163,6 +165,74 @@ def test_a_peer_that_differs_answers_nothing_and_still_counts_in_quorums(group_o
         assert group.do(b"0"), "the absence of the third peer makes no tie"
         group.stage.run(1.0)
     assert not group.peers.peer(odd).is_serving
+
+
+def differing_for_good(group: Group) -> str:
+    """Return a follower that differs, and whose snapshot has the wrong state."""
+    group.stage.allow_failures("state_differs")
+    odd = group.followers()[0]
+    group.hosted(odd).sum += 1000
+    group.do(b"5")
+    group.stage.run(3.0)
+    group.snapshot(odd)
+    assert group.degraded() == [odd]
+    return odd
+
+
+@both
+def test_a_peer_that_differs_answers_nothing_after_a_restart_until_it_is_repaired(group_of, kind):
+    group = group_of(kind, Tally)
+    odd = differing_for_good(group)
+    others = [name for name in group.names if name != odd]
+    for name in others:
+        group.stage.kill(name, stay=True)
+
+    group.restart(odd)
+
+    with pytest.raises(Unavailable, match="its state differs"):
+        group.stage.ask(odd, Query(body=b"", level="eventual"))
+    for name in others:
+        group.stage.start(name)
+    group.stage.run(3.0)
+    group.repair(odd)
+    group.restart(odd)
+    assert (group.sums(), group.degraded()) == ([5] * 3, [])
+
+
+@both
+def test_a_difference_that_a_restart_has_cured_is_forgotten(group_of, kind):
+    group = group_of(kind, Tally)
+    group.stage.allow_failures("state_differs")
+    odd = group.followers()[0]
+    group.hosted(odd).sum += 1000
+    group.do(b"5")
+    group.stage.run(3.0)
+    assert group.degraded() == [odd]
+
+    group.restart(odd)
+    assert (group.sums(), group.degraded()) == ([5] * 3, [])
+    for name in group.names:
+        group.stage.kill(name, stay=name != odd)
+    group.stage.run(3.0)
+
+    assert group.stage.ask(odd, Query(body=b"", level="eventual"))
+
+
+@both
+def test_the_last_peer_is_recovered_with_a_state_that_differs_only_after_a_restart(group_of, kind):
+    group = group_of(kind, Tally)
+    odd = differing_for_good(group)
+    for name in set(group.names) - {odd}:
+        group.stage.kill(name, stay=True)
+    request = (RaftAdmin if kind is Peers else PaxosAdmin).recovery
+    with pytest.raises(Refused, match="restart it first"):
+        group.stage.ask(odd, request)
+
+    group.restart(odd)
+    group.stage.ask(odd, request)
+    group.stage.run(3.0)
+
+    assert group.stage.ask(odd, Query(body=b"")) == b"1005"
 
 
 @both

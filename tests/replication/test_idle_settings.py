@@ -37,12 +37,20 @@ def said(text: str, before: str, after: str) -> str:
         ("lease: 30s", "heartbeat: 1s, election_timeout: 3s", "a: its election_timeout of 200ms is below 3 times"),
         ("kv.store, lease", "files.namespace, lease", "must run the same state machine"),
         ("[a, b]", "[]", "b: its replicas have no peers, so each is a group of its own"),
-        ("[a, b]", "a", "b: its link `peers` lacks b/1"),
         ("[a, b]", "b", "a: it links to b, which does not link back"),
     ],
 )
 def test_a_senseless_setting_of_a_peer_is_named(kind: str, before: str, after: str, says: str) -> None:
     assert says in said(TWO_NODES.replace("KIND", kind), before, after)
+
+
+@pytest.mark.parametrize("kind", ["raft", "paxos"])
+@pytest.mark.parametrize(
+    ("before", "after", "lacks"), [("peers: [a, b]", "peers: a", "b/1"), ("peers: b}", "peers: b/0}", "b/1")]
+)
+def test_peers_that_know_only_a_part_of_their_group_are_refused(kind: str, before: str, after: str, lacks: str) -> None:
+    with pytest.raises(TopologyError, match=f"it lacks {lacks}, so the peers could form separate groups"):
+        read(TWO_NODES.replace("KIND", kind).replace(before, after), CONFIGS / "t.yaml")
 
 
 @pytest.mark.parametrize(
@@ -51,7 +59,6 @@ def test_a_senseless_setting_of_a_peer_is_named(kind: str, before: str, after: s
         ("roles", "kv.store}", "kv.store, lease: 5s}", "reader: its lease has no effect"),
         ("roles", "kv.store}", "kv.store, phase1: 3, phase2: 1}", "so they have no effect"),
         ("roles", "paxos.proposer", "paxos.learner", "acceptor: none of its peers is a proposer"),
-        ("roles", "peers: [kv, reader]", "peers: reader", "kv: its link `peers` lacks kv/1"),
         ("lesson", "[alice, bob]", "alice", "bob: no learner links to bob"),
         ("lesson", "patience: 1500ms", "patience: 15ms", "bob: its patience is too short for the pace"),
     ],

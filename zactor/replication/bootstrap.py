@@ -70,6 +70,10 @@ class Inquire(Message[None]):
     """A timer message: ask the peers whether the log here still counts."""
 
 
+class KeepVerdict(Message[None]):
+    """A timer message: write down whether the state differs from that of the peers."""
+
+
 class ConfirmJump(Message[None]):
     """A timer message: find out whether the jump that the folder owes is made."""
 
@@ -186,6 +190,7 @@ class Founding(Generic[A, R]):
         """Go on in the group, or begin to look for the group. Raises `Corrupt`, `DiskFull`."""
         actor = self._actor
         await self._identity_file.read(has_log=found is not None)
+        actor._member_parts.machine_health.recall(self.known.difference)
         self._found = found
         await self._heed_setback()
         if self.known.identity and found is not None:
@@ -264,6 +269,11 @@ class Founding(Generic[A, R]):
         """Write down the nodes that the group has followed, unless the group is changing. Raises `DiskFull`."""
         if self._actor.has_group and not self._identity_file.is_writing and not self._is_recovering:
             await self._identity_file.remember(followed=nodes, followed_since=dict(since or {}))
+
+    async def remember_verdict(self) -> None:
+        """Write down whether the state differs, unless the group is changing. Raises `DiskFull`."""
+        if self._actor.has_group and not self._identity_file.is_writing and not self._is_recovering:
+            await self._identity_file.remember(difference=self._actor._member_parts.digests.comparison.difference)
 
     async def ask_group(self, without: Container[str]) -> dict[str, PeerIdentity]:
         """Return the answers of the peers that are in this member's group. The nodes in `without` are not asked."""
@@ -458,8 +468,9 @@ class Founding(Generic[A, R]):
             await self.leave()
             owed_floor = self.known.owed_floor or floor_of(lineage)
             await self._identity_file.remember(
-                lineage=lineage, followed=(actor.ref.name,), followed_since={}, owed_floor=owed_floor
+                lineage=lineage, followed=(actor.ref.name,), followed_since={}, owed_floor=owed_floor, difference=None
             )
+            actor._member_parts.machine_health.recall(None)
             self.met = None
             actor.after(ASK_S, ConfirmJump())
             survived = await stand_alone()
@@ -487,7 +498,8 @@ class Founding(Generic[A, R]):
             raise Refused(f"{cannot} as a group of one: it is giving up its log, to join the group of another peer")
         if self._service.sessions.guard.halt is not None:
             raise Refused(f"{cannot} as a group of one: {self._service.bug_log.trouble}")
-        if distrust := self._service.sessions.guard.distrust:
+        distrust = self._service.sessions.guard.distrust
+        if distrust and not actor._member_parts.machine_health.is_recalled:
             raise Refused(f"{cannot} as a group of one: {distrust}. To keep this state all the same, restart it first")
         if self.strangers and self.refusal:
             raise Refused(f"{cannot} as a group of one: {self.refusal}")

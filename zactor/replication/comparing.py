@@ -82,7 +82,7 @@ class Comparison:
         """Update `difference`. The reports of other peers than `nodes` are dropped."""
         self.others = {node: report for node, report in self.others.items() if node in nodes}
         alike = [report for report in self.others.values() if report.code == self.own.code]
-        if not self.others:
+        if self.difference is not None and not self.others and set(self.difference.others).isdisjoint(nodes):
             self.difference = None
         if (self.own, alike) == self._judged and not self._tied_ns:
             return  # with the same reports, only the time of a tie can change the verdict

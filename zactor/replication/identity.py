@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
+from .comparing import Difference
 from .origin import FORMER_TOKEN_MAX
 
 if TYPE_CHECKING:
@@ -79,6 +80,7 @@ class PeerMemory(msgspec.Struct, frozen=True, array_like=True):
     followed_since: dict[str, int] = {}  # the log index at which a node last entered or left `followed`
     saved_end: SavedEnd | None = None  # of the last `zactor restore`
     owed_floor: int = 0  # the earliest floor of the lineage whose jump may be missing from the log (`lineage.py`)
+    difference: Difference | None = None  # the last verdict of `comparing.py`, which holds until the next one
 
 
 Heard: TypeAlias = Mapping[str, PeerIdentity | None]

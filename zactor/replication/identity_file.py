@@ -160,9 +160,9 @@ async def write_down(disk: Disk, known: PeerMemory) -> None:
 
 
 def _record_of(known: PeerMemory) -> bytes:
-    """Return the file's content. The last three fields are left out while they are empty."""
+    """Return the file's content. The last four fields are left out while they are empty."""
     fields = msgspec.structs.astuple(known)
-    for new_field in (known.owed_floor, known.saved_end, known.followed_since):
+    for new_field in (known.difference, known.owed_floor, known.saved_end, known.followed_since):
         if new_field:
             break
         fields = fields[:-1]

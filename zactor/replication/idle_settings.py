@@ -33,6 +33,16 @@ def wrong_settings(setting: Callable[[str], int]) -> Iterator[tuple[str, str]]:
             yield name, f"expected more than {setting(name)}"
 
 
+def unknown_peers(placed: NodeConfig) -> Iterator[str]:
+    """Yield a sentence if a peer does not know all peers of its peers. Two majorities could then be disjoint."""
+    if "acceptors" in placed.links:
+        return
+    known = {*placed.instances[:1], *placed.links.get("peers", ())}
+    theirs = {name for other in others_of(placed) for name in other.links.get("peers", ())}
+    if unknown := sorted(theirs - known):
+        yield f"it lacks {', '.join(unknown)}, so the peers could form separate groups; link all peers"
+
+
 def idle_settings_of_member(placed: NodeConfig) -> Iterator[str]:
     """Yield a sentence for each setting or link of a member that cannot be what its operator wants."""
     yield from _of_own_settings(placed)

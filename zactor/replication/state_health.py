@@ -2,6 +2,7 @@
 
 A member whose state differs answers no clients. If it is *outvoted* by a majority, it does not lead either, since a
 leader sends its state to others. In a tie somebody must lead, so that an operator can transfer and repair.
+The file `identity` keeps the verdict, since a restart may load the same wrong state.
 """
 
 from __future__ import annotations
@@ -45,11 +46,26 @@ class MachineHealth:
         self._digests = digests
         self._files = files
         self._difference: Difference | None = None  # as last logged
+        self._recalled: Difference | None = None
+
+    def recall(self, difference: Difference | None) -> None:
+        """Take a stored verdict, which holds until a comparison gives another."""
+        self._recalled = difference
+        self._digests.comparison.difference = difference
+        self._take_verdict()
+
+    @property
+    def is_recalled(self) -> bool:
+        """Whether no comparison has found the difference again since the start."""
+        return self._difference is self._recalled
 
     def look(self, now_ns: int) -> None:
         """Twice a second: compare the state with that of the peers, and log a change of the verdict."""
-        log = self._member.log
         self._digests.look(now_ns)
+        self._take_verdict()
+
+    def _take_verdict(self) -> None:
+        log = self._member.log
         difference = self._digests.comparison.difference
         if difference is not None and self._difference is None:
             log.error(

@@ -19,16 +19,17 @@ NAMES = ("kv/0", "kv/1", "kv/2")
 ROLES = """name: roles
 nodes:
   acceptor: {kind: paxos.acceptor, replicas: 3, links: {acceptors: %s, peers: kv}}
-  kv: {kind: paxos.proposer, replicas: 2, links: {acceptors: acceptor}, settings: {machine: kv.store}}
+  kv: {kind: paxos.proposer, replicas: 2, links: {acceptors: acceptor, peers: kv}, settings: {machine: kv.store}}
 """
 
 
 def test_only_a_peer_with_all_roles_is_linked_to_its_replicas(tmp_path: Path) -> None:
     (tmp_path / "peers.yaml").write_text(TOPOLOGY % ("paxos", ""))
-    (tmp_path / "roles.yaml").write_text(ROLES % "acceptor")
+    (tmp_path / "roles.yaml").write_text((ROLES % "acceptor").replace(", peers: kv}, settings", "}, settings"))
 
     assert load(tmp_path / "peers.yaml").nodes["kv"].links == {"peers": ("kv",)}
-    assert "peers" not in load(tmp_path / "roles.yaml").nodes["kv"].links
+    with pytest.raises(UserError, match="it lacks kv/1, so the acceptors would discard values that only this proposer"):
+        load(tmp_path / "roles.yaml")
 
 
 def test_acceptors_that_do_not_know_each_other_are_refused(tmp_path: Path) -> None:
