@@ -63,6 +63,7 @@ class Member:
             identity_file=IdentityFile(self),
             roster=SimpleNamespace(others=[SimpleNamespace(name=name) for name in "bc"]),
             core_timer=SimpleNamespace(hears_leader=False),
+            machine_health=SimpleNamespace(recall=ignore),
         )
         run(write_down(self.disk, PeerMemory(1, "a", GENESIS)))
 
