@@ -198,6 +198,7 @@ class Founding(Generic[A, R]):
                 self._is_older = True
             self.doubt = ElectionDoubt() if self._roster.others or self._is_older else None
             self._take_part(found)
+            self.doubt = self._doubt_of_strangers({}) or self.doubt  # at once, or `up` would call the member ready
             self.suspect()
         else:
             actor.after(0.0, Seek())

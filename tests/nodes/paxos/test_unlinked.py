@@ -47,9 +47,10 @@ def test_separate_stores_refuse_until_each_is_saved_and_one_is_chosen(tmp_path, 
         done = zactor(*line.split(), folder=tmp_path, code=code)
         return done.stderr if code else done.stdout.strip()
 
-    def up(links: str, *flags: str) -> None:
+    def up(links: str, *flags: str) -> str:
         (tmp_path / "apart.yaml").write_text(TOPOLOGY % (kind, links))
-        tried("up", "-d", "apart.yaml", *flags, folder=tmp_path)
+        done = tried("up", "-d", "apart.yaml", *flags, folder=tmp_path)
+        return done.stdout + done.stderr
 
     with private_runtime():
         try:
@@ -64,7 +65,7 @@ def test_separate_stores_refuse_until_each_is_saved_and_one_is_chosen(tmp_path, 
                 ask_launcher(home, Apply(load(tmp_path / "apart.yaml"), False, 30.0))
             else:
                 run("down")
-                up("")
+                assert "3 degraded" in up("")
             eventually(lambda: tried(kind, "status", folder=tmp_path).stderr.count("are separate stores") == 3)
             for request in ("get owner --read eventual", "put owner nobody"):
                 assert "kv save FILE" in run(f"kv {request} --timeout 2s", code=1)

@@ -136,3 +136,13 @@ async def test_each_hard_link_is_a_key_of_its_own_but_a_symbolic_link_to_it_is_n
 
     assert await m.stored("/bucket") == {"b": b"new", "c": b"old", "d": b"old"}
     assert (await m.files.stat("/bucket/d")).links == 1
+
+
+@with_mounts
+async def test_a_private_file_stays_private_when_a_copy_replaces_it(m):
+    async with s3_of(m) as http:
+        await m.files.put(b"secret", "/bucket/b", mode=0o600)
+
+        (await http.put("/bucket/b", headers=COPY)).raise_for_status()
+
+        assert ((await http.get("/bucket/b")).content, (await m.files.stat("/bucket/b")).mode) == (b"old", 0o600)
