@@ -114,6 +114,7 @@ class Founding(Generic[A, R]):
     def __init__(self, actor: A) -> None:
         self._actor = actor
         parts = actor._member_parts
+        self._parts = parts
         self._identity_file = parts.identity_file
         self._roster = parts.roster
         self._timer = parts.core_timer
@@ -190,7 +191,7 @@ class Founding(Generic[A, R]):
         """Go on in the group, or begin to look for the group. Raises `Corrupt`, `DiskFull`."""
         actor = self._actor
         await self._identity_file.read(has_log=found is not None)
-        actor._member_parts.machine_health.recall(self.known.difference)
+        self._parts.machine_health.recall(self.known.difference)
         self._found = found
         await self._heed_setback()
         if self.known.identity and found is not None:
@@ -274,7 +275,7 @@ class Founding(Generic[A, R]):
     async def remember_verdict(self) -> None:
         """Write down whether the state differs, unless the group is changing. Raises `DiskFull`."""
         if self._actor.has_group and not self._identity_file.is_writing and not self._is_recovering:
-            await self._identity_file.remember(difference=self._actor._member_parts.digests.comparison.difference)
+            await self._identity_file.remember(difference=self._parts.digests.comparison.difference)
 
     async def ask_group(self, without: Container[str]) -> dict[str, PeerIdentity]:
         """Return the answers of the peers that are in this member's group. The nodes in `without` are not asked."""
@@ -471,7 +472,7 @@ class Founding(Generic[A, R]):
             await self._identity_file.remember(
                 lineage=lineage, followed=(actor.ref.name,), followed_since={}, owed_floor=owed_floor, difference=None
             )
-            actor._member_parts.machine_health.recall(None)
+            self._parts.machine_health.recall(None)
             self.met = None
             actor.after(ASK_S, ConfirmJump())
             survived = await stand_alone()
@@ -500,7 +501,7 @@ class Founding(Generic[A, R]):
         if self._service.sessions.guard.halt is not None:
             raise Refused(f"{cannot} as a group of one: {self._service.bug_log.trouble}")
         distrust = self._service.sessions.guard.distrust
-        if distrust and not actor._member_parts.machine_health.is_recalled:
+        if distrust and not self._parts.machine_health.is_recalled:
             raise Refused(f"{cannot} as a group of one: {distrust}. To keep this state all the same, restart it first")
         if self.strangers and self.refusal:
             raise Refused(f"{cannot} as a group of one: {self.refusal}")
