@@ -150,6 +150,7 @@ def test_a_node_gets_the_module_beside_its_file_or_is_refused(
         with placed(file, placement, simulated) as run:
             assert [run.ask(node, message(project, "Tax")) for node in ("north", "south")] == [25, 7]
         return
+    simulated.allow_failures("south")  # a simulated process imports its code only when it starts
     said = r"_till.py:9 imports rates, and would get \S+/rates.py in the place of \S+/rates.py"
     with pytest.raises(UserError, match=said), placed(file, placement, simulated):
         pass
