@@ -398,7 +398,12 @@ def test_down_names_the_program_that_does_not_answer(folder: Path, monkeypatch: 
 
 @pytest.mark.extra
 @pytest.mark.parametrize("inline", [False, True])
-def test_single_nodes_are_stopped_restarted_and_killed(folder: Path, inline: bool) -> None:
+def test_single_nodes_are_stopped_restarted_and_killed(
+    folder: Path, inline: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Other tests have imported files into this process, and have changed them since. A restart would refuse that.
+    monkeypatch.setattr("zactor.live.process.loaded_files", lambda _: {})
+    monkeypatch.setattr("zactor.live.process.listed_folders", dict)
     pair = Topology(name="pair", nodes={"a": Node(f"{ACTORS}:Echo"), "b": Node(f"{ACTORS}:Echo")})
     with zactor.launch(pair, inline=inline) as run:
         assert run.ask("a", word("Say")(text="x")) == "x"
