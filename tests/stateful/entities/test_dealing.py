@@ -30,7 +30,8 @@ def test_rows_are_dealt_for_other_shards_or_processes(tmp_path, monkeypatch, kin
     monkeypatch.setattr(dealing, "states_in", lambda _state: StateSurvey("", plain=plain, durable={"c": None}))
     monkeypatch.setattr(dealing, "check_sharding_fits", lambda *_given: None)
     node = NodeSpec("c", "Cart", 1, {}, {}, None, sharding=Sharding(shards=2), keyed=is_keyed)
-    head, wanted = SimpleNamespace(nodes={"c/0": "Cart", "front": "Front"}), SimpleNamespace(nodes={"c": node})
+    head = SimpleNamespace(topology="shop", nodes={"c/0": "Cart", "front": "Front"})
+    wanted = SimpleNamespace(name="shop", nodes={"c": node})
     files = [SavedFile(path, 0, 0) for path in ("front/notes", f"c/1/@shards/@0/{file}")]
 
     save = dealing.DealtSave(tmp_path, head, files, wanted, {})
