@@ -173,9 +173,10 @@ def test_no_value_changes_on_the_way_up_and_back(tmp_path_factory: pytest.TempPa
             assert json.loads(installation.zactor(f"ask flow:{run} GetResult --json").out) == "run"
 
         assert [installation.zactor(f"kv get {key}").out for key in keys] == ["value\n"] * len(keys)
-        assert (
-            installation.zactor("logs --level error").out == installation.zactor("logs --event frame_refused").out == ""
-        )
+        assert installation.zactor("logs --level error").out == ""
+        # A frame for a process that has just ended may reach its successor, which refuses it.
+        refused = installation.zactor("logs --event frame_refused").out.splitlines()
+        assert [line for line in refused if "not introduced" not in line and "old session" not in line] == []
 
 
 GREETER = "name: mixed\nnodes:\n  greeter: {kind: hello.greeter}\n  other: {kind: hello.greeter}\n"
