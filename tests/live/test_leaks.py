@@ -68,7 +68,9 @@ def test_no_copy_of_an_error_has_a_secret_or_what_the_redactor_removes(tmp_path,
     forms = [form for each in PLANTED.values() for form in (each.encode(), each.encode().hex().encode())]
     assert [(place, form) for place, content in written.items() for form in forms if form in content] == []
     assert b"db://r:[card]@" in b"".join(written.values())
-    assert "the text of an error was masked: a call raised" in replayed.stdout + replayed.stderr
+    assert replayed.returncode == 0
+    if seed == 0:  # it draws a call of `back` that raises
+        assert "the text of an error was masked: a call raised" in replayed.stdout + replayed.stderr
 
 
 DURABLE = """\

@@ -184,7 +184,7 @@ def test_the_end_closes_open_files_and_names_a_thread_that_goes_on(place):
 
     said = place.shell("zactor down 2>&1")
 
-    assert (said.code, "unfinished: the thread uploader had not ended" in said.out) == (0, True), said
+    assert (said.code, "unfinished: the thread uploader had not ended" in said.out) == (1, True), said
     assert (place.folder / "plain.txt").read_text().endswith("first last")
     assert gzip.decompress((place.folder / "packed.gz").read_bytes()) == b"packed"
     assert zipfile.ZipFile(place.folder / "archive.zip").read("a") == b"member"

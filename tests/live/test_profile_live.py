@@ -12,7 +12,7 @@ class Cart(Actor, durable=True, keyed=True):
     @method
     def add(self) -> None: ...
 class Slow(Actor):
-    @method
+    @method(shield=False)
     async def nap(self) -> None:
         await self.sleep(60)
 """
