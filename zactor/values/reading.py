@@ -229,6 +229,12 @@ class ValueReader:
             self._given_models[module, name, checksum] = kind
         return kind
 
+    def extension_or_fields(self, code: int, content: memoryview) -> Any:
+        """Decode an extension for a program that may lack its classes. An object of such a class becomes a dict."""
+        if code == LOOSE:
+            return stored.loads(bytes(content), unchanged, make=self._object_or_fields)
+        return self._extension(code, content)
+
     def loose(self, content: bytes) -> Any:
         """Decode a stored value for a program that may lack its classes. An object of such a class becomes a dict."""
         return stored.loads(content, unchanged, make=functools.partial(self._object_or_fields, is_stored=True))

@@ -163,7 +163,7 @@ def test_a_key_file_has_the_same_calls():
                 program.result("jobs:keyed", 0.5)
             program.ask("jobs:keyed", Proceed())
             assert program.status("jobs:keyed").status in ("running", "done")
-            assert program.result("jobs:keyed")
+            assert program.result("jobs:keyed")  # a dict, unless this process has imported the workflow's module
 
 
 def test_a_run_that_waits_goes_on_after_a_restore_with_other_shards(shop, client):
