@@ -144,7 +144,7 @@ def test_the_code_that_ran_starts_a_save_on_a_new_disk_after_a_dropped_field(pro
     project.zactor("restore saved --check", 0 if has_consent else 1)
     project.zactor("restore saved")
     if not has_consent:
-        assert "zactor up --drop-field Line.unit" in project.zactor("up -d", 1).err
+        assert "up --drop-field Line.unit" in project.zactor("up -d", 1).err
     project.zactor("up -d" if has_consent else "up -d --drop-field Line.unit")
 
     assert put(project) == [2, 2, 2]

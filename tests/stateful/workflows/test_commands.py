@@ -49,7 +49,8 @@ def test_a_run_is_started_found_and_cancelled(shop):
     assert shop.zactor("workflow start trips:1 Plan city=rome").startswith(
         "trips:1: running, waits for `book` at trips.py:"
     )
-    assert json.loads(shop.zactor("workflow start trips:1 Plan city=oslo --json"))["status"] == "running"
+    assert json.loads(shop.zactor("workflow start trips:1 Plan city=rome --json"))["status"] == "running"
+    assert "began with another message" in fails(shop, "workflow start trips:1 Plan city=oslo", 1)
     assert "keeps running" in fails(shop, "workflow result trips:1 --timeout 2s", 124)
     shop.zactor("send trips:1 Go")
     assert shop.zactor("workflow result trips:1") == "rome"

@@ -129,7 +129,7 @@ def test_a_stop_names_the_step_that_it_cuts_and_never_counts_towards_parking(nod
     for count in range(1, 6):
         node.stage.until(lambda count=count: len(calls) == count, 15)
         cut = f"the step work of {node.address} was cut off after 10s, to be made again; raise its stop_timeout"
-        assert node.stop() - {"stopped"} == {f"unfinished: {cut}"}
+        assert node.stop() - {"stopped"} == {f"postponed: {cut}"}
     node.stage.run(45)
     assert (node.done(), node.stage.logged("step_held"), len(node.stage.logged("step_cut_off"))) == (2, [], 5)
     assert {(attempt.number, attempt.key) for *_, attempt in calls[:6]} == {(1, calls[0][2].key)}

@@ -79,6 +79,7 @@ def run_seed(seed: int, *, is_calm: bool = False) -> SeedOutcome:
     """Run one seed. `is_calm`: with the same code and the same clients, but without faults and without a deploy."""
     outcome = SeedOutcome(seed)
     with _short_histories(), Simulated(seed) as stage:
+        stage.allow_failures(ConnectionError)  # of the service, whose calls the steps repeat
         try:
             _Trial(stage, outcome, is_calm).run()
         except (AssertionError, Failure) as problem:  # the stage has waited in vain, or a client has got an error
