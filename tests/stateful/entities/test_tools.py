@@ -307,7 +307,7 @@ def test_restart_tries_new_code_on_stored_entities_first(shop: Served, client: C
     head = "class Cart(Actor, durable=True, keyed=True"
     file.write_text(FILE.read_text().replace(f"{head}):\n", f"{head}, version=2):\n{upgrade}"))
     try:
-        for line in ("restart carts", "up -d served.yaml --yes"):
+        for line in ("restart --changed", "up -d served.yaml --yes"):
             error = shop.place.shell(forking(f"zactor {line}")).err
             assert "nothing was changed: the code of carts cannot load the stored state of carts:fragile" in error
             assert "it broke" in error
