@@ -131,12 +131,14 @@ def test_any_other_time_keeps_its_value_as_far_as_a_frame_can_hold_it(span, span
 
 @pytest.mark.platform
 def test_the_rest_of_a_long_timeout_is_taken_when_zactor_passes_it_on_in_seconds(virtual) -> None:
+    answers = []
+
     class Caller(Actor):
         other: Ref[Echo]
 
         @on
         async def go(self, message: Go) -> None:
-            await self.ask(self.other, Echo(), timedelta(days=4000, seconds=1), retry=True)
+            answers.append(await self.ask(self.other, Echo(), timedelta(days=4000, seconds=1), retry=True))
 
     class Counter(Actor, durable=True):
         @on
@@ -144,3 +146,5 @@ def test_the_rest_of_a_long_timeout_is_taken_when_zactor_passes_it_on_in_seconds
             return 1
 
     virtual.ask(virtual.add("caller", Caller, other=virtual.add("counter", Counter)), Go())
+
+    assert answers == [1]
