@@ -242,7 +242,7 @@ def test_the_debugger_stops_in_the_handler_of_a_message(tmp_path: Path, index: i
 
 
 @pytest.mark.extra
-def test_what_came_before_the_first_and_last_failure_of_a_process_is_kept_and_no_more(tmp_path: Path) -> None:
+def test_each_short_life_of_a_process_is_kept_and_replayed(tmp_path: Path) -> None:
     (tmp_path / "diary.py").write_text(DIARY)
     with Launched(tmp_path, TOPOLOGY.replace("when: never", "backoff: 1ms..1ms")) as launched:
         launched.ready()
@@ -253,9 +253,10 @@ def test_what_came_before_the_first_and_last_failure_of_a_process_is_kept_and_no
             eventually(lambda path=path: path.exists() and path.stat().st_size)  # type: ignore[misc]
             eventually(lambda before=before: _lines(launched, "far") > before)  # type: ignore[misc]
         assert sorted(path.name for path in launched.run_folder().glob("far.*.rec")) == [
+            "far.2.rec",
             "far.3.rec",
             "far.4.rec",
             "far.first.rec",
         ]
 
-    assert [outcome["difference"] for outcome in replay(launched, "far")] == [None, None, None]
+    assert [outcome["difference"] for outcome in replay(launched, "far")] == [None] * 4

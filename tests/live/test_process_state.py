@@ -73,13 +73,13 @@ def test_a_process_that_starts_during_a_snapshot_joins_it(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("record", "failed", "left"),
     [
-        ("off", (), {"p.2.rec"}),
-        ("off", (2,), {"p.2.rec"}),
+        ("off", (), {"p.1.rec", "p.2.rec"}),
+        ("off", (2,), {"p.1.rec", "p.2.rec"}),
         ("off", (1,), {"p.first.rec", "p.2.rec"}),
         ("full", (1,), {"p.1.rec", "p.2.rec", "p.3.rec"}),
     ],
 )
-def test_a_start_keeps_the_last_recording_a_first_failure_and_full_ones(tmp_path: Path, record, failed, left) -> None:
+def test_a_start_keeps_short_recordings_a_first_failure_and_full_ones(tmp_path: Path, record, failed, left) -> None:
     for incarnation in (1, 2):
         (tmp_path / f"p.{incarnation}.rec").touch()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from zactor.errors import DiskFull
 from zactor.message import encode
 from zactor.recording.file import DROPPED, MAGIC, is_being_written, read
 from zactor.recording.firstfailure import mark_seen, put_aside, sibling
-from zactor.recording.removal import remove_recordings
+from zactor.recording.removal import remove_oldest, remove_recordings
 from zactor.recording.search import EntrySearch
 
 
@@ -28,6 +29,22 @@ def test_a_first_failure_gives_way_only_after_it_was_replayed_and_only_once(tmp_
 
     assert [put_aside(first), put_aside(second), put_aside(third)] == [False, True, False]
     assert kept.read_text() == second.name
+
+
+@pytest.mark.parametrize(
+    ("sizes_mib", "oldest"),
+    [([4] * 6, 1), ([0] * 30, 7), ([64, *[4] * 8], 1), ([64, *[4] * 9], 2), ([4, 64, 64], 3), ([4, 200], 2)],
+)
+def test_earlier_lives_stay_within_a_budget_of_bytes(tmp_path: Path, sizes_mib: list[int], oldest: int) -> None:
+    others = {"shop.first.rec", "shop.0.1.rec", "other.1.rec", f"shop.{len(sizes_mib) + 1}.rec"}
+    lives = {f"shop.{number}.rec": size for number, size in enumerate(sizes_mib, 1)}
+    for name, size in (dict.fromkeys(others, 64) | lives).items():
+        (tmp_path / name).touch()
+        os.truncate(tmp_path / name, size << 20)
+
+    remove_oldest(tmp_path / f"shop.{len(sizes_mib) + 1}.rec")
+
+    assert {path.name for path in tmp_path.iterdir()} == others | set(list(lives)[oldest - 1 :])
 
 
 def test_a_ring_that_is_put_aside_before_its_first_overwrite_loses_no_record(tmp_path: Path) -> None:

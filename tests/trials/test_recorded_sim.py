@@ -10,8 +10,10 @@ from typing import Any
 import pytest
 
 from tests.sim import stage
+from tests.trials import tanks
 from zactor.cli.main import run
 from zactor.cli.selection import note_of
+from zactor.sim import runner
 from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.trials.recorded_sim import run_recorded
@@ -59,6 +61,24 @@ def test_every_incarnation_of_every_process_does_the_same_again(
         assert sum(each["outputs"] for each in outcomes) > 100, node
 
 
+def test_the_only_replica_of_a_node_is_replayed_by_the_name_of_the_node(tmp_path: Path, capsys) -> None:
+    topology = tanks.topology(more="replicas: 1", span="1s")
+    run_recorded(topology, runner.plan_of(topology, 1), tmp_path / "run")
+
+    assert [each["node"] for each in replayed(capsys, "tank", tmp_path / "run")] == ["tank/0"]
+
+
+def test_a_life_that_differs_hides_no_later_one(tmp_path: Path, capsys) -> None:
+    run_recorded(stage.topology(), stage.plan(stage.topology()), tmp_path / "run")
+    first = tmp_path / "run" / "register.1.rec"
+    content = first.read_bytes()
+    first.write_bytes(content[: len(content) // 2] + bytes(100) + content[len(content) // 2 + 100 :])
+
+    assert run(["replay", "register", "-r", str(tmp_path / "run"), "--json"]) != 0
+    outcomes = map(json.loads, capsys.readouterr().out.splitlines())
+    assert [bool(each["damage"]) for each in outcomes] == [True, False, False]
+
+
 def test_a_recorded_run_is_the_same_run(tmp_path: Path) -> None:
     topology = stage.topology()
 
@@ -82,6 +102,10 @@ def test_the_log_of_a_run_is_shown_as_any_other(tmp_path: Path, capsys: pytest.C
     events = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert [event["event"] for event in events] == ["kill", "pause", "cut", "power"]
     assert sorted(events, key=lambda event: event["hlc"]) == events
+
+    assert run(["logs", "-r", str(tmp_path / "run"), "-n", "nemesis"]) == 0
+    shown = [line.partition(" s ")[0].strip() for line in capsys.readouterr().out.splitlines()]
+    assert shown == [f"{event['true_ns'] / 1e9:.6f}" for event in events]
 
 
 @pytest.mark.parametrize("by", ["-3s", "400ms"])

@@ -29,6 +29,7 @@ from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError
 from zactor.message import format_id
 from zactor.recording.file import HEAD_ABOUT, HEAD_INCARNATION, NothingRecorded, Recording, read, version_of
+from zactor.recording.firstfailure import is_first
 from zactor.seams.seam import Seam
 from zactor.sim.effects import EffectGuard, effects_refused
 from zactor.sim.escapes import SimulationEscape, as_simulated
@@ -168,13 +169,13 @@ def not_fed(node: str, message: str, fed: list[str], count: int) -> UserError:
 
 def recordings_with(where: Path, node: str, *, is_group: bool = False) -> Iterator[Recording]:
     """Yield a recording for each start of a node's process; with `is_group`, of all processes of the node."""
-    paths = sorted(recordings_of(where), key=_incarnation)
     known: set[str] = set()
     foreign: list[UserError] = []
-    found = False
-    for path in paths:
+    found = []
+    for path in sorted(recordings_of(where)):
         try:
-            nodes = _nodes_of(path)
+            head = read(path, head_only=True)
+            nodes = _nodes_of(path, head)
         except NothingRecorded:
             continue
         except UserError as problem:
@@ -184,8 +185,9 @@ def recordings_with(where: Path, node: str, *, is_group: bool = False) -> Iterat
         has_it_or_parent = any(node == name or node.startswith(name + "/") for name in nodes)
         has_replica = is_group and any(name.startswith(node + "/") for name in nodes)
         if has_it_or_parent or has_replica:
-            found = True
-            yield read(path)
+            found.append((path.stem.rpartition(".")[0], head.head[HEAD_INCARNATION], not is_first(path), path))
+    for *_, path in sorted(found):
+        yield read(path)
     if not known and foreign:
         raise foreign[0]
     for each in foreign:
@@ -197,14 +199,9 @@ def recordings_with(where: Path, node: str, *, is_group: bool = False) -> Iterat
         )
 
 
-def _incarnation(path: Path) -> tuple[str, int]:
-    stem, _, number = path.stem.rpartition(".")
-    return stem, int(number) if number.isdecimal() else 0
-
-
-def _nodes_of(path: Path) -> set[str]:
+def _nodes_of(path: Path, head: Recording) -> set[str]:
     try:
-        return {instance.name for instance in instances_of(read(path, head_only=True))}
+        return {instance.name for instance in instances_of(head)}
     except (msgspec.MsgspecError, TypeError, KeyError, IndexError) as problem:
         raise UserError(f"{path}: cannot read the list of its nodes: {problem}") from None
 

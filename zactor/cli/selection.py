@@ -82,6 +82,10 @@ class RunTimes:
             return self.origin_ns + true_ns
         return time_ns(event)
 
+    def simulated_clock(self, at_ns: int) -> str:
+        """Return a time as the seconds since a simulation began, as its verdict and traces do; "" in a real run."""
+        return "" if self.origin_ns is None else f"{(at_ns - self.origin_ns) / SECOND_NS:10.6f} s"
+
     def restamped(self, event: Event) -> Event:
         """Return a log event whose timestamp `hlc` shows the true time of a simulation, and not the node's clock."""
         return event if self.origin_ns is None else event | {"hlc": self.at_ns(event) + COUNTER_MASK}

@@ -36,11 +36,11 @@ def node_of(event: Event) -> str:
     return str(event.get("node") or event.get("process") or "")
 
 
-def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> str:
+def text_of(event: Event, is_coloured: bool = False, has_id: bool = False, clock: str = "") -> str:
     """Return time, node, level, name and fields of an event as a line, with its traceback below.
 
     With `has_id`, the last field is the id of the message, which `trace` and `replay` take. A failure always has the
-    id.
+    id. `clock` is shown in place of the time of day.
     """
     name = event.get("event", "")
     left_out = _NO_FIELDS_OF_FAILURE if name == "handler_failed" else _NO_FIELDS
@@ -64,8 +64,9 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> st
         is_after = is_in_hook(event) and own_name(event) == "handler_failed"
         pairs.append(f"{'last_message_id' if is_after else 'message_id'}={event['message_id']}")
         words = " ".join(pairs)
-    second, ms = divmod(time_ns(event) // 10**6, 1000)
-    clock = f"{_clock_of_second(second)}{ms:03d}"
+    if not clock:
+        second, ms = divmod(time_ns(event) // 10**6, 1000)
+        clock = f"{_clock_of_second(second)}{ms:03d}"
     node = node_of(event)
     level = str(event.get("level", ""))
     if is_coloured:

@@ -57,7 +57,7 @@ from zactor.plugins.loaded_code import checksums, listed_folders, loaded_files
 from zactor.recording.file import RING_BYTES, Mapped
 from zactor.recording.firstfailure import put_aside, sibling
 from zactor.recording.recorder import Recorder
-from zactor.recording.removal import remove_recordings
+from zactor.recording.removal import remove_oldest, remove_recordings
 from zactor.system.own_process import keep_freed_memory
 from zactor.topology.facts import interface_of
 from zactor.topology.instances import add_instance
@@ -462,7 +462,7 @@ class NodeProcess:
 
 # --- the recording of the process, and the removal of recordings for a purge
 class ProcessRecording:
-    """Records the nodes of one process. After repeated failures, the first and the last recording are kept."""
+    """Records the nodes of one process."""
 
     def __init__(self, world: LiveWorld, assignment: Assignment, instances: Mapping[str, Instance]) -> None:
         self._world = world
@@ -475,8 +475,7 @@ class ProcessRecording:
     def begin(self) -> None:
         """Begin to record, unless all nodes have `record: off`. One node with `record: full` turns the ring off.
 
-        Without `full`, the recording of the incarnation before the last is removed; after a failure it may be put
-        aside.
+        Without `full`, the recording of a first failure is put aside, and the oldest of the others are removed.
         """
         wanted = {instance.record for instance in self._assignment.instances}
         sink = None
@@ -489,8 +488,7 @@ class ProcessRecording:
             older = self._assignment.incarnation - 2
             if older in self._assignment.failed:
                 put_aside(sibling(self._path, older))
-            with contextlib.suppress(OSError):
-                sibling(self._path, older).unlink()
+            remove_oldest(self._path)
 
     def close(self) -> None:
         if self._recorder is not None:

@@ -54,7 +54,7 @@ from zactor.live.arguments import taken_arguments
 from zactor.live.logs import as_logged
 from zactor.message import check_key, format_id, parse_id
 from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, read
-from zactor.recording.firstfailure import is_first, mark_seen
+from zactor.recording.firstfailure import mark_seen
 from zactor.sim.bounds import tiny
 from zactor.sim.escapes import SimulationEscape
 from zactor.topology.model import Instance
@@ -169,6 +169,9 @@ def replay(
         )
     stop = 0 if stop_at is None else parse_id(stop_at)
     where = run_folder(topology, folder, run)
+    replicas = {each.name for each in _recorded_instances(where) if each.node == node and not each.sharding}
+    if len(replicas) == 1:
+        [node] = replicas
     report = None
     if changes or stop_when is not None:
         wanted = ChangesWanted(changes, attributes or [], 0 if message is None else parse_id(message), stop_when)
@@ -292,7 +295,7 @@ def _debug(request: ReplayRequest, found: WatchedInput) -> None:
 def _replay_all(request: ReplayRequest) -> int:
     """Replay a node's recordings, the oldest first, and print each outcome. Return the exit code.
 
-    The replays end at the first recording that differs, or at `--stop-at`.
+    The replays end only at `--stop-at`: an old recording, perhaps of other code, must not hide the later ones.
     """
     where = request.where
     node = request.node
@@ -302,6 +305,7 @@ def _replay_all(request: ReplayRequest) -> int:
     code = request.code if request.done else None
     stopped = False
     fed: list[str] = []
+    refusal: UserError | None = None  # why the last recording so far cannot be replayed
     count = 0
     incarnation = 0
     crashes = {each["incarnation"]: each for each in crashes_in(where, node) if each["node"] == node}
@@ -313,8 +317,8 @@ def _replay_all(request: ReplayRequest) -> int:
                 "changes of that time"
             )
         incarnation = recording.head[HEAD_INCARNATION]
-        kind, policy = kind_for(request, recording, node)
         try:
+            kind, policy = kind_for(request, recording, node)
             options = request.stop_at, request.debugger, _state_of(where), request.watch
             trial = Replay(recording, node, kind, policy, on_log, *options)
         except NothingRecorded as problem:  # its process ended before anything reached the node
@@ -322,10 +326,13 @@ def _replay_all(request: ReplayRequest) -> int:
                 say(text)
             continue
         except UserError as problem:
-            if not is_first(Path(recording.name)):
-                raise
-            say(str(problem))  # the recording of a first failure is kept for long, and must not hide later recordings
+            if refusal is not None and str(refusal) != str(problem):
+                say(str(refusal))
+            refusal = problem
             continue
+        if refusal is not None:
+            say(str(refusal))
+            refusal = None
         fed += trial.fed(FED_SHOWN)
         count += trial.fed_count()
         trial.skips_last_turn = incarnation in crashes and request.debugger is None and is_fatal(trial.run)
@@ -342,13 +349,23 @@ def _replay_all(request: ReplayRequest) -> int:
         if trial.skips_last_turn:
             say_crash(crashes[incarnation])
             code = max(code, FAILED)
-        if stopped or (result and not is_first(Path(recording.name))):
+        if stopped:
             break
+    if refusal is not None:
+        raise refusal
     if request.stop_at and not stopped and not request.debugger and not code:
         raise not_fed(node, format_id(request.stop_at), fed, count)
     if code == OK and not (stopped or as_json) and request.watch is None:
         say(f"compared: {OF_ACTOR}; not compared: its attributes, and what it prints or logs through libraries")
     return FAILED if code is None else code
+
+
+def _recorded_instances(where: Path) -> list[Instance]:
+    instances: list[Instance] = []
+    for path in recordings_of(where):
+        with contextlib.suppress(UserError, msgspec.MsgspecError, TypeError, KeyError, IndexError):  # said later
+            instances += instances_of(read(path, head_only=True))
+    return instances
 
 
 def _is_entity(where: Path, address: str) -> bool:
@@ -357,10 +374,7 @@ def _is_entity(where: Path, address: str) -> bool:
     Raises `UserError` if the address does not fit a recorded node with shards.
     """
     node, colon, key = address.partition(":")
-    instances: list[Instance] = []
-    for path in recordings_of(where):
-        with contextlib.suppress(UserError, msgspec.MsgspecError, TypeError, KeyError, IndexError):  # said later
-            instances += instances_of(read(path, head_only=True))
+    instances = _recorded_instances(where)
     found = next((each for each in instances if each.node == node.partition("/")[0]), None)
     if found is None:
         if colon and (known := sorted({each.node for each in instances if each.keyed})):
