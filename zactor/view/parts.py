@@ -95,6 +95,13 @@ class Parts:
         yield causes.astype("<i4", copy=False)
         for names in (messages.sender, messages.target, messages.kind):
             yield names[rows].astype("<u4", copy=False)
+        ending = (messages.flags[rows] & 1).astype("<u4")
+        ending[messages.flags[rows] & 64 != 0] = 2
+        ending[messages.flags[rows] & 8 != 0] = 3
+        for index, row in enumerate(self._run.endings, 4):
+            if row in self.rows:
+                ending[row - rows.start] = index
+        yield ending
         yield messages.flags[rows]
 
     def _about(self) -> dict[str, Any]:
@@ -142,7 +149,13 @@ class Parts:
             "shipped": [messages.contents.is_inner(node.name, node.name, "") for node in nodes],
             "names": messages.names,
             "lanes": [lanes.get(home, -1) for home in homes],
-            "endings": {row - self.rows.start: text for row, text in run.endings.items() if row in self.rows},
+            "endings": [
+                *({"outcome": each, "text": ""} for each in ("handled", "answered", "refused")),
+                *(
+                    {"outcome": text.partition(":")[0].lower(), "text": text}
+                    for text in ("LOST: it was not seen to arrive, or was dropped", *run.endings.values())
+                ),
+            ],
             "spans": [self._of_span(span, lanes) for span in run.spans if span.node in lanes],
             "lines": [self._of_line(line, lanes) for line in self._lines if id(line) in kept],
             "handlers": [

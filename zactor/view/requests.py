@@ -121,6 +121,7 @@ class PageRequests:
             "row": next((row - rows.start for row in self._run.messages.find(request.id) if row in rows), -1),
             "name": request.name,
             "node": request.node,
+            "passed": [self._run.track(request.node)],
             "time": request.start_ns - self._origin_ns,
             "duration": request.span_ns,
             "took": sentences.span_text(request.span_ns) if request.is_exact else "unknown",

@@ -20,6 +20,7 @@ const COLUMNS = {
   sender: Uint32Array,
   target: Uint32Array,
   kind: Uint32Array,
+  ending: Uint32Array,
   flags: Uint8Array,
 };
 const ID = /^\d{1,4}\.\d{1,4}\.\d{1,13}$/;
@@ -121,7 +122,10 @@ class Run {
   }
 
   endingOf(row) {
-    return this.endings[row] ?? (this.flags[row] & LOST ? "LOST: it was not seen to arrive, or was dropped" : "");
+    return this.endings[this.ending[row]].text;
+  }
+  outcomeOf(row) {
+    return this.endings[this.ending[row]].outcome;
   }
 
   sourceOf(row) {
