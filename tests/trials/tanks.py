@@ -133,6 +133,25 @@ class Sieve(Actor):
         return [0, 1, 2, 3][self.litres]
 
 
+class Gauge(Actor):
+    litres: int = 0
+    step: int = 1
+
+    @on
+    def fill(self, message: Fill) -> int:
+        self.litres += self.step
+        print("filled")
+        return self.litres
+
+
+class Funnel(Actor):
+    tank: Ref[Fill]
+
+    @on(interleave=True)
+    async def fill(self, message: Fill) -> int:
+        return await self.ask(self.tank, message)
+
+
 class Sieves(Sieve, **KEYED):
     pass
 

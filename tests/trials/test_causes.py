@@ -13,6 +13,7 @@ from tests.sim import stage
 from tests.support.user_modules import forgotten_afterwards
 from tests.trials import tanks
 from zactor.cli.main import run as zactor
+from zactor.cli.selection import note_of
 from zactor.sim import runner
 from zactor.topology.read import read
 from zactor.trials import causes
@@ -79,6 +80,28 @@ def test_a_bad_answer_leads_to_the_handler_that_gave_it(sim, node, more, client,
 
     assert re.search(rf"in @client-\d, after the answer 8 from {name} to Fill\(order=", said)
     assert "litres = 7" in replayed
+
+
+@pytest.mark.parametrize(
+    ("front", "replayed"),
+    [
+        ("{kind: balancer.broker, links: {workers: deep}}", ["deep"]),
+        (f"{{kind: '{tanks.HERE}:Funnel', links: {{tank: deep}}}}", ["tank", "deep"]),
+    ],
+    ids=["balancer", "actor"],
+)
+def test_a_bad_answer_leads_past_a_balancer_and_on_from_an_actor(tmp_path, monkeypatch, capsys, front, replayed):
+    monkeypatch.chdir(tmp_path)
+    nodes = f"  tank: {front}\n  deep: {{kind: '{tanks.HERE}:Gauge'}}\n"
+    (tmp_path / "tanks.yaml").write_text(re.sub(r"  tank: .*\n", nodes, tanks.text(given="most: 7"), count=1))
+
+    assert zactor(["sim", "tanks.yaml", "--seed", "1"]) == 3
+
+    commands = [shlex.split(each) for each in re.findall(r" (replay .* --stop-at \S+)", capsys.readouterr().err)]
+    assert [each[1] for each in commands] == replayed
+    assert zactor(commands[-1]) == 0
+    assert "litres = 7\n" in capsys.readouterr().out
+    assert note_of(tmp_path / ".zactor/tanks/sim/seed-1").blamed == (commands[0][-1], replayed[0])
 
 
 def test_a_batch_is_named_by_its_last_message(sim):

@@ -61,7 +61,7 @@ def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path
     from zactor.debug.sim_info import FILE
     from zactor.sim import runner
     from zactor.sim.bundle import read_bundle
-    from zactor.trials.recorded_sim import run_recorded
+    from zactor.trials.recorded_sim import note_place, run_recorded
 
     bundle = read_bundle(path, text)
     with contextlib.suppress(OSError):
@@ -74,6 +74,7 @@ def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path
     say(f"seed {bundle.plan.seed} is simulated again, with the present code")
     if run_recorded(topology, bundle.plan, kept).trace != bundle.result.trace:
         say(f"the run differs from that of {shown(path)}: the code, its settings or a model have changed since then")
+    note_place(kept, bundle.result)
     return kept
 
 

@@ -49,6 +49,8 @@ class TrialNote(msgspec.Struct):
     """For each process and each change of its clock's rate: the reading, the true time, and the new drift in ppb."""
     wrong_ns: int | None = None
     """The time at which an invariant was first broken."""
+    blamed: tuple[str, str] = ("", "")
+    """The id and the receiver of the message at which the run went wrong, as `zactor sim` names them."""
     trace: str = ""
     bounds: dict[str, int] = {}
     """The tiny values that internal bounds had in the run. A replay needs the same values."""

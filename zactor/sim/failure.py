@@ -22,7 +22,8 @@ class FailurePlace(msgspec.Struct, frozen=True, kw_only=True):
 
     `after` describes the input, such as `Vote(term=3) from peer/1`. `zactor replay` of the actor `replay` stops at the
     id `stop_at`, before the handler that took the input, or that gave a client the answer. Both are empty if no
-    handler of a message was involved.
+    handler of a message was involved. If that handler had its answer from further actors, `inner_replay` and
+    `inner_stop_at` lead to the last of these.
     """
 
     actor: str
@@ -30,6 +31,8 @@ class FailurePlace(msgspec.Struct, frozen=True, kw_only=True):
     after: str
     replay: str = ""
     stop_at: str = ""
+    inner_replay: str = ""
+    inner_stop_at: str = ""
 
 
 def ends_of(evidence: Sequence[Operation]) -> tuple[OperationEnd, ...]:

@@ -29,7 +29,7 @@ from zactor.kernel.addresses import place_in
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, mails_of, sender_name
 from zactor.kernel.formats.wire import decode_frame, unbundled
 from zactor.kernel.scheduler import Kernel
-from zactor.message import SEQUENCE_BITS, Message, encode, format_id
+from zactor.message import SEQUENCE_BITS, Message, Opaque, encode, format_id
 from zactor.recording.handlers import Code, handlers_of
 from zactor.recording.machines import machine_of, shapes_of
 from zactor.recording.scan import RecordingFacts
@@ -66,6 +66,7 @@ class ActorInput(msgspec.Struct, kw_only=True):
     id: int = 0  # of the message; for an answer, of the ask
     attempt_of: int = 0  # if a router has sent the message: the id that its asker knows
     address: str = ""  # the name by which `replay` knows the actor that handles the message, if any
+    is_opaque: bool = False  # whether the actor takes the message without reading it, as a balancer does
     source: int | None = None  # the input during which the message or the answer was sent, or the timer was set
     handler: int | None = None  # for an answer or a result: the input whose handler waits for it
     logs: list[Log] = []
@@ -91,16 +92,37 @@ class Examination(msgspec.Struct, kw_only=True):
         last = self.blamed[-1]
         handled = last if last.sort in ("message", "timer") else self.inputs.get(last.handler or 0)
         after = described(last)
+        asks: list[ActorInput] = []
         if last.actor[:1] == "@" and last.sort in ("answer", "result"):  # a client's one handler runs all the time
-            handled = self._ask_of(last) if last.sort == "answer" else None
+            asks = self._asks_behind(last)
+            handled = next(iter(asks), None)
         elif handled is not None and handled is not last:
             after += f" in the handler of {described(handled)}"
         if handled is None or not (handled.address and handled.id):
             return FailurePlace(actor=last.actor, at_ns=last.at_ns, after=after)
-        actor = handled.address if handled.actor == last.actor else last.actor
+        innermost = next((each for each in reversed(asks[1:]) if each.address), None)
         return FailurePlace(
-            actor=actor, at_ns=last.at_ns, after=after, replay=handled.address, stop_at=format_id(handled.id)
+            actor=handled.address if handled.actor == last.actor else last.actor,
+            at_ns=last.at_ns,
+            after=after,
+            replay=handled.address,
+            stop_at=format_id(handled.id),
+            inner_replay="" if innermost is None else innermost.address,
+            inner_stop_at="" if innermost is None else format_id(innermost.id),
         )
+
+    def _asks_behind(self, answer: ActorInput) -> list[ActorInput]:
+        """Return the ask that an answer belongs to, the last ask that its handler had an answer to, and so on.
+
+        An actor that has only passed the ask and its answer on is left out.
+        """
+        asked = self._ask_of(answer) if answer.sort == "answer" else None
+        if asked is None:
+            return []
+        own = (each for each in reversed(self.inputs.values()) if each.handler == asked.number)
+        inner = next((each for each in own if each.sort == "answer" and each.number < answer.number), None)
+        deeper = [] if inner is None or inner.source is None else self._asks_behind(inner)
+        return deeper if deeper and asked.is_opaque else [asked, *deeper]
 
     def _ask_of(self, answer: ActorInput) -> ActorInput | None:
         """Return the input at which an answered ask was handled. For an entity, that is a router's last attempt."""
@@ -367,6 +389,7 @@ class _InputTap:
             id=mail.id,
             attempt_of=0 if cell.sharding is None else mail.cause,
             address=_address(cell, mail),
+            is_opaque=mail.message.__class__ is Opaque,
             source=self._witness.handler_of(mail.cause) if is_timer else self._witness.sender_of(mail.id),
         )
 

@@ -75,6 +75,15 @@ def run_recorded(
     return result
 
 
+def note_place(folder: Path, result: SeedResult) -> None:
+    """Add the place of a failure, which only a second run finds, to the folder of that same run."""
+    with contextlib.suppress(FileNotFoundError):  # no process has started
+        note = msgspec.json.decode((folder / FILE).read_bytes(), type=TrialNote)
+        if result.place is not None and note.trace == result.trace:
+            note.blamed = result.place.stop_at, result.place.replay
+            (folder / FILE).write_bytes(encode(note))
+
+
 def _run_into(
     folder: Path, topology: Topology, plan: SeedPlan, listen: Callable[[Log], None] | None, tally: Tally | None
 ) -> SeedResult:

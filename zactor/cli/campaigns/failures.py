@@ -31,7 +31,7 @@ from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.shrink import Shrunk, is_same_failure, shrink
 from zactor.topology.model import Topology
 from zactor.trials.causes import examine, located
-from zactor.trials.recorded_sim import run_recorded
+from zactor.trials.recorded_sim import note_place, run_recorded
 from zactor.trials.story import story_of
 from zactor.values.phrases import counted
 from zactor.version import VERSION
@@ -58,7 +58,7 @@ def keep(topology: Topology, plan: SeedPlan, result: SeedResult, folder: Path) -
         text=topology.text,
         plan=plan,
         result=result,
-        command=f"{command_name()} sim {shown(path)}",
+        command=f"{command_name()} sim {shlex.quote(shown(path))}",
     )
     bundle.write(path)
     return path
@@ -75,6 +75,7 @@ def print_result(result: SeedResult, *, as_json: bool, troubles: Iterable[Troubl
 
 def show_recorded(topology: Topology, result: SeedResult, folder: Path, *, has_last_changes: bool) -> None:
     """Lead from a recorded run to its cause: by the last changes before a broken invariant, and by commands."""
+    note_place(folder, result)
     is_invariant = is_of_invariant(topology, result)
     if is_invariant and has_last_changes:
         print_last_changes(result, folder)
@@ -92,6 +93,9 @@ def say_recorded(result: SeedResult, folder: Path) -> None:
         return
     command = f"{command_name()} replay {shlex.quote(place.replay)} -r {run} --stop-at {place.stop_at}"
     say(f"seed {result.seed}: stop before that message with: {command}")
+    if place.inner_stop_at:
+        command = f"{command_name()} replay {shlex.quote(place.inner_replay)} -r {run} --stop-at {place.inner_stop_at}"
+        say(f"seed {result.seed}: the answer of {place.replay} goes back to {place.inner_replay}: {command}")
 
 
 def shrunk(
