@@ -43,8 +43,11 @@ def chromium() -> Iterator[Browser]:
 
 
 @contextmanager
-def opened(browser: Browser, address: str, **options: Any) -> Iterator[Page]:
-    """Open a page. It must have no error, and ask no other server; a file is opened without a network."""
+def opened(browser: Browser, address: str, allowed_errors: str = "", **options: Any) -> Iterator[Page]:
+    """Open a page. It must have no error without the text `allowed_errors`, and ask no other server.
+
+    A file is opened without a network.
+    """
     usual: Any = {"viewport": {"width": 1440, "height": 900}, "timezone_id": "UTC", "offline": address[:5] == "file:"}
     wrong: list[object] = []
     with browser.new_context(**usual | options) as context:
@@ -57,7 +60,7 @@ def opened(browser: Browser, address: str, **options: Any) -> Iterator[Page]:
         assert not wrong, wrong
         page.wait_for_selector("body[aria-busy=false], #trouble:visible")
         yield page
-        assert not wrong, wrong
+        assert not [each for each in wrong if not allowed_errors or allowed_errors not in str(each)], wrong
 
 
 def hits(page: Page) -> list[dict[str, Any]]:

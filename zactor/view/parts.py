@@ -138,6 +138,7 @@ class Parts:
             "verdict": run.note.verdict,
             "because": run.note.because,
             "wrong": run.note.wrong_ns,
+            "blamed": run.note.blamed,
             "origin": self._origin_ns // SECOND_NS,
             "first": first_ns - self._origin_ns,
             "last": max(first_ns, min(last_ns, self._until_ns)) - self._origin_ns,

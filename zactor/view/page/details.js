@@ -1,5 +1,6 @@
 // The details of the selected message, log line or node.
 
+import { toneOf } from "./filter.js";
 import { item, lineRow, list, messageRow, way } from "./rows.js";
 import { ASK, FAR, NO_CAUSE, TIMER } from "./run.js";
 import { errorIn, states } from "./states.js";
@@ -18,6 +19,7 @@ export function details() {
   const state = view.card && states().find(each => each.node.name === view.card);
   if (page.row >= 0) return h("article", {}, ofMessage(page.run, page.row));
   if (line || state) return h("article", {}, line ? ofLine(page.run, line) : ofNode(page.run, state));
+  if (view.line) return soft("This page does not have that log line. The log may have dropped it.");
   return soft(view.m ? `The recordings have no message ${view.m}.` : "Select a message, a log line or a node.");
 }
 
@@ -29,7 +31,7 @@ function ofMessage(run, row) {
   const isHalt = line =>
     ["process_crashed", "process_blocked"].includes(line.event) &&
     run.nodes[line.lane]?.process === run.nodes[run.lanes[run.target[row]]].process;
-  const lines = run.lines.filter(line => line.message === id && (line.node === target || isHalt(line))),
+  const lines = run.lines.filter(line => line.message === id && ((line.of ?? line.node) === target || isHalt(line))),
     halt = lines.findLast(isHalt),
     effects = run.effectsOf(row);
   const known = ns => ns >= 0 && duration(ns),
@@ -41,7 +43,7 @@ function ofMessage(run, row) {
   return [
     h("h2", {}, own(run.typeOf(row)), " ", h("span.chip", { id: "id" }, id)),
     h("p", {}, way(row)),
-    run.endingOf(row) && h("p.banner", {}, own(run.endingOf(row))),
+    run.endingOf(row) && h(`p.banner.${toneOf(run, row) || "unknown"}`, {}, own(run.endingOf(row))),
     halt && h("p.banner", {}, own(`The process ${halt.event.slice("process_".length)}: ${errorIn(halt)}`)),
     part("Content", content),
     part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback) ?? halt)),
@@ -54,8 +56,9 @@ function ofMessage(run, row) {
         waited: isHandled
           ? !(flags & TIMER) && known(run.handled[row] - run.came[row])
           : "no recording shows it handled",
-        "answered after":
-          flags & ASK && (known(run.settled[row]) || known(run.answered[row]) || "no answer is recorded"),
+        [["answered", "refused"].includes(run.outcomeOf(row)) ? "answered after" : "ended after"]:
+          flags & ASK && (known(run.settled[row]) || known(run.answered[row]) || "no end is recorded"),
+        outcome: run.outcomeOf(row),
       }),
     ),
     part(
@@ -124,14 +127,14 @@ function command(id, text) {
 
 function ofLine(run, line) {
   const { traceback, stack, ...fields } = line.fields,
-    row = run.find(line.message, line.node);
+    row = run.find(line.message, line.of ?? line.node);
   const readable = ([key, value]) =>
     /_ns$/.test(key) && value && value < 1e17 ? [key.slice(0, -3), duration(value)] : [key, value];
   return [
     h("h2", {}, own(line.event), " ", h("span.chip", {}, line.level)),
     h("p", {}, own(line.node), ` at ${run.clock(line.at)}`),
     h("dl.fields", {}, pairs(Object.entries(fields).map(readable))),
-    part("While it handled", row >= 0 && list([row], messageRow)),
+    part(line.of ? "The answer came from" : "While it handled", row >= 0 && list([row], messageRow)),
     part("Stack", stack && h("pre", {}, stack)),
     part("Traceback", traceback && h("pre", {}, traceback)),
   ];

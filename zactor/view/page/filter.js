@@ -1,52 +1,83 @@
 // The search and the filters choose the messages and log lines that the timeline and the lists show.
 
-import { FAILED, LOST, REFUSED } from "./run.js";
+import { FAILED, LOST, REFUSED, numberOf } from "./run.js";
 import { bisect } from "./text.js";
+
+/** The events that tell of the failure or the loss of a message. */
+export const OF_A_MESSAGE = ["handler_failed", "dead_letter", "process_crashed", "process_blocked", "bad_answer"];
 
 export const rank = level => ["warning", "error"].indexOf(level) + 1;
 
-/** Returns a test for a search. Each word must fit: `text`, `"two words"`, `field=value`, `field>5`, `field<5`. */
+/** A message's texts are shown with the escapes of JSON, and those of a log line without. A search finds both. */
+const spellings = text => (text.includes("\\") ? [text, text.replace(/\\(["\\])/g, "$1")] : [text]);
+const bare = text => text.replace(/^"(.*)"$|^b'(.*)'$/s, "$1$2").toLowerCase();
+
+const SIGNS = {
+  "=": (text, wanted) => spellings(bare(text)).includes(wanted),
+  "!=": (text, wanted) => !SIGNS["="](text, wanted),
+  "<": (text, wanted) => +text < +wanted,
+  "<=": (text, wanted) => +text <= +wanted,
+  ">": (text, wanted) => +text > +wanted,
+  ">=": (text, wanted) => +text >= +wanted,
+};
+
+/**
+ * Returns a test for a search. Each word must fit: `text`, `"two words"`, `field=value`, `field>=5`, and so on.
+ * The test takes words, fields, and `facts`: lists of values that only a word with their name finds.
+ * `doubts` of the test says, for each word, why it may have found nothing so far.
+ */
 export function matcher(query) {
-  const bare = text => text.replace(/^"(.*)"$|^b'(.*)'$/s, "$1$2").toLowerCase();
+  const doubts = new Map();
   const tests = (query.match(/(?:"[^"]*"|\S)+/g) ?? []).map(word => {
-    const [, name, sign, rest] = word.match(/^([\p{L}\d_]+)([=<>])(.*)$/su) ?? [];
-    const wanted = bare(rest ?? word),
-      has = text => text.toLowerCase().includes(wanted);
-    if (!name) return (words, fields) => has(words) || Object.values(fields).some(has);
-    const fits = text => (sign === "=" ? bare(text) === wanted : sign === "<" ? +text < +wanted : +text > +wanted);
-    const inner = new RegExp(`[( ]${name}=("(?:[^"\\\\]|\\\\.)*"|[^,)]*)`, "g"); // a field of a value in a field
-    return (_, fields) =>
-      Object.hasOwn(fields, name)
-        ? fits(fields[name])
-        : Object.values(fields).some(text => [...text.matchAll(inner)].some(found => fits(found[1])));
+    const [, name, sign, rest] = word.match(/^([\p{L}\d_]+)([<>!]=|[=<>])(.*)$/su) ?? [];
+    const wanted = bare(rest ?? word);
+    const inTexts = has => (words, fields) =>
+      has(words) || Object.values(fields).some(text => spellings(text).some(has));
+    if (!name) return inTexts(text => text.toLowerCase().includes(wanted));
+    const needsNumber = /[<>]/.test(sign) && isNaN(wanted || NaN),
+      whole = new RegExp(`(?<![\\w.])${word.replace(/[^\p{L}\d]/gu, escaped)}(?!\\w|\\.\\d)`, "i"),
+      isInText = inTexts(text => whole.test(text)),
+      inner = new RegExp(`[( ]${name}=("(?:[^"\\\\]|\\\\.)*"|[^,)]*)`, "g"); // a field of a value in a field
+    doubts.set(word, needsNumber ? `${name}${sign} needs a number.` : `Nothing has a field ${name}.`);
+    return (words, fields, facts) => {
+      const values = Object.hasOwn(fields, name)
+        ? [fields[name]]
+        : Object.values(fields).flatMap(text => Array.from(text.matchAll(inner), found => found[1]));
+      if (Object.hasOwn(facts, name)) values.push(...facts[name]);
+      if (values.length && !needsNumber) doubts.delete(word);
+      return values.some(text => SIGNS[sign](text, wanted)) || isInText(words, fields);
+    };
   });
-  return (words, fields) => tests.every(test => test(words, fields));
+  const fits = (words, fields, facts = {}) => tests.filter(test => test(words, fields, facts)).length === tests.length;
+  return Object.assign(fits, { doubts });
 }
+
+const escaped = text => text.replace(/./gs, sign => `\\u${sign.charCodeAt().toString(16).padStart(4, 0)}`);
 
 /** Returns what a view leaves of a run, or null if `goesOn`, which hears the share that is done, gave a search up. */
 export async function filtered(run, { q, node, type, level, entity }, goesOn) {
   const lanes = run.nodes.map(each => !node || node === each.name || node === each.group);
   const actors = Uint8Array.from(run.lanes, (lane, name) => lanes[lane] && (!entity || run.names[name] === entity));
   const kinds = Uint8Array.from(run.shortNames, name => !type || name === type);
-  let rows = chosen(run, actors, kinds);
   const fits = matcher((q = q.trim())),
     ofId = run.rowsOf(q);
-  if (ofId.length) rows = Uint32Array.from(ofId);
-  else if (q) rows = await searched(run, rows, fits, goesOn);
+  let found = ofId.length ? Uint32Array.from(ofId) : ofKinds(run, kinds);
+  if (q && !ofId.length) found = await searched(run, found, fits, goesOn);
+  if (!found) return null;
+  const isChosen = row => actors[run.sender[row]] || actors[run.target[row]],
+    rows = (node || entity) && !ofId.length ? found.filter(isChosen) : found;
   const isFound = line => (ofId.length ? line.message === q : !q || fits(`${line.event} ${line.node}`, line.fields));
   const isOfEntity = line => !entity || [line.node, `${line.node.split("/")[0]}:${line.fields.key}`].includes(entity);
   const lines = run.lines.filter(
-    line => (!node || lanes[line.lane]) && rank(line.level) >= rank(level) && isFound(line) && isOfEntity(line),
+    line => isFound(line) && (!node || lanes[line.lane]) && rank(line.level) >= rank(level) && isOfEntity(line),
   );
-  return rows && new Shown(run, rows, lines);
+  return Object.assign(new Shown(run, rows, lines), { found, doubts: [...fits.doubts.values()] });
 }
 
-function chosen({ count, kind, sender, target }, actors, kinds) {
+function ofKinds({ count, kind }, kinds) {
   const rows = new Uint32Array(count);
   let size = 0;
-  for (let row = 0; row < count; row++) {
-    if (kinds[kind[row]] && (actors[sender[row]] || actors[target[row]])) rows[size++] = row;
-  }
+  for (let row = 0; row < count; row++) if (kinds[kind[row]]) rows[size++] = row;
   return rows.subarray(0, size);
 }
 
@@ -61,15 +92,18 @@ async function searched(run, rows, fits, goesOn) {
       const row = rows[index],
         [fields, answer] = chunk[row - first];
       const words = `${run.typeOf(row)} ${run.senderOf(row)} ${run.targetOf(row)} ${run.endingOf(row)}`;
-      const all = answer === null ? fields : { answer, ...fields };
-      const hasKey = name => name.includes(":") && fits(words, { ...all, key: name.slice(name.indexOf(":") + 1) });
-      if (fits(words, all) || hasKey(run.targetOf(row)) || hasKey(run.senderOf(row))) rows[size++] = row;
+      const key = [run.senderOf(row), run.targetOf(row)].flatMap(name => name.match(/(?<=:).*/s) ?? []),
+        outcome = [run.outcomeOf(row), ...(run.flags[row] & FAILED ? ["failed"] : [])];
+      if (fits(words, answer === null ? fields : { answer, ...fields }, { key, outcome })) rows[size++] = row;
     }
   }
   return rows.subarray(0, size);
 }
 
-/** Rows and lines in the order of time, also for each lane. So any count between two times takes two bisections. */
+/**
+ * Rows and lines in the order of time, also for each lane. So any count between two times takes two bisections.
+ * `found` also has the rows that only the filter for a node has left out.
+ */
 class Shown {
   constructor(run, rows, lines) {
     Object.assign(this, { sent: run.sent, rows, lines, troubled: [] });
@@ -86,7 +120,7 @@ class Shown {
     }
     this.marks = run.nodes.map(() => [[], [], []]);
     for (const line of lines) this.marks[line.lane]?.[rank(line.level)].push(line);
-    this.problems = problems(lines);
+    this.problems = problems(run, lines, this.troubled);
   }
 
   /** Returns how many of these rows were sent before a time. */
@@ -99,19 +133,35 @@ class Shown {
   }
 }
 
-/** Returns the first of each sort of error of each node, crashes first; then of each sort of warning of all nodes. */
-function problems(lines) {
+/**
+ * Returns the first of each sort of trouble: crashes, errors of each node, messages that have failed or were lost
+ * without a line in the log, and warnings of all nodes. A message is there as its `row`.
+ */
+function problems(run, lines, rows) {
   const sortOf = ({ level, node, event, fields }) => {
-    const source = event === "printed" ? fields.text : node;
+    const source = event === "printed" ? fields.text : [node, fields.signal ?? fields.because];
     return JSON.stringify([event, level === "error" && source, fields.error ?? fields.reason ?? fields.fault]);
   };
-  const weight = line => rank(line.level) + (line.event === "process_crashed" ? 0.5 : 0),
-    troubles = lines.filter(line => rank(line.level) && !(line.event === "printed" && !line.fields.text));
-  return [...Map.groupBy(troubles, sortOf).values()]
-    .map(same => ({ ...same[0], times: same.length, otherNodes: new Set(same.map(line => line.node)).size - 1 }))
-    .sort((one, other) => weight(other) - weight(one));
+  const troubles = lines.filter(line => rank(line.level) && !(line.event === "printed" && !line.fields.text)),
+    logged = new Set(troubles.filter(line => OF_A_MESSAGE.includes(line.event)).map(line => numberOf(line.message))),
+    unlogged = rows.filter(row => !logged.has(run.id[row]));
+  const ofLines = Array.from(Map.groupBy(troubles, sortOf).values(), same => ({
+    ...same[0],
+    times: same.length,
+    otherNodes: new Set(same.map(line => line.node)).size - 1,
+    weight: rank(same[0].level) + (same[0].event === "process_crashed" ? 0.5 : 0),
+  }));
+  const ofRows = Array.from(Map.groupBy(unlogged, row => `${run.kind[row]} ${run.outcomeOf(row)}`).values(), same => ({
+    row: same[0],
+    times: same.length,
+    weight: run.flags[same[0]] & FAILED ? 1.5 : 0.5,
+  }));
+  return [...ofLines, ...ofRows].sort((one, other) => other.weight - one.weight);
 }
 
 export const linesBefore = (at, lines) => bisect(lines.length, index => lines[index].at, at);
 
-export const toneOf = flags => (flags & (FAILED | LOST) ? "error" : flags & REFUSED ? "warning" : "");
+export function toneOf(run, row) {
+  if (run.flags[row] & (FAILED | LOST)) return "error";
+  return run.flags[row] & REFUSED ? "warning" : run.outcomeOf(row) === "unknown" ? "unknown" : "";
+}

@@ -4,11 +4,11 @@ import { filtered } from "./filter.js";
 import { showMap } from "./map.js";
 import { readColours } from "./paint.js";
 import { attendRequests, showAllRequests, showPane, showRequests } from "./requests.js";
-import { Outdated, ask, readRun } from "./run.js";
+import { Ended, Outdated, ask, readRun } from "./run.js";
 import { attendSide, showSide } from "./side.js";
 import { $, counted, duration, fill, h, number, own, safe, speak } from "./text.js";
 import { attendTimeline, repaint, showTimeline } from "./timeline.js";
-import { NO_CHOICE, NO_FILTER, around, change, isFollowing, page, readAddress, view } from "./view.js";
+import { NO_CHOICE, NO_FILTER, around, change, isFiltered, isFollowing, page, readAddress, view } from "./view.js";
 
 const LOOK_MS = 2000;
 const SHARE = 1 / 200; // of the time, at most, goes into reading the recordings of a busy topology
@@ -92,7 +92,7 @@ function showHeader(run, shown) {
   $("mode").classList.toggle("good", run.isLive);
   $("refresh").hidden = !run.isLive;
   $("entity").hidden = !view.entity;
-  $("clear").hidden = !FILTERS.some(name => view[name]);
+  $("clear").hidden = !isFiltered();
   const nodes = run.nodes.filter(node => node.kind).length,
     some = shown.rows.length < run.count && `${number(shown.rows.length)} of `;
   fill(
@@ -219,6 +219,14 @@ addEventListener("unhandledrejection", event => {
   }
   $("trouble").hidden = false;
   fill($("trouble"), event.reason.message);
+  if (event.reason instanceof Ended && page.run?.isLive) {
+    event.preventDefault();
+    page.run.isLive = false; // nothing tells the page any longer how the run goes on
+    page.now = null;
+    showHeader(page.run, page.shown);
+    showMap();
+    $("refresh-requests").hidden = true;
+  }
 });
 
 readAddress();

@@ -1,8 +1,8 @@
 // Paints the timeline. A frame's work depends on the size of the canvas, and not on the number of messages.
 
-import { linesBefore } from "./filter.js";
+import { linesBefore, toneOf } from "./filter.js";
 import { divided } from "./periodic.js";
-import { FAILED, LOST, TIMER } from "./run.js";
+import { FAILED, LOST, REFUSED, TIMER } from "./run.js";
 import { brief, clamp, counted, number, safe } from "./text.js";
 import { moment, page, span, view, wholeSpan } from "./view.js";
 
@@ -14,6 +14,7 @@ const LABELS_MAX = 60;
 const UNLABELLED = 9; // the priority of an arrow that gets no label
 const FONT = "11px system-ui, sans-serif";
 const TONES = { lead: "good", role: "soft", down: "soft", cut: "bad", slow: "warn", fault: "warn" };
+const OUTCOME_COLOURS = { error: "bad", warning: "warn", unknown: "soft" };
 const BANDS = { lead: 0.13, down: 0.2, cut: 0.1, slow: 0.06 };
 const STEPS = [...Array(10).keys()]
   .flatMap(power => [1, 2, 5].map(each => each * 10 ** power))
@@ -240,7 +241,7 @@ export class Picture extends Canvas {
     const bundles = new Map();
     for (const row of rows) {
       const [x1, y1, x2, y2] = this.#line(row),
-        key = [x1 >> 2, y1, x2 >> 2, y2, page.run.flags[row] & (FAILED | LOST)].join();
+        key = [x1 >> 2, y1, x2 >> 2, y2, page.run.flags[row] & (FAILED | LOST | REFUSED)].join();
       bundles.get(key)?.push(row) ?? bundles.set(key, [row]);
     }
     return bundles.values();
@@ -251,8 +252,9 @@ export class Picture extends Canvas {
       [row] = rows,
       line = this.#line(row),
       [x1, y1, x2, y2] = line;
-    const isBad = run.flags[row] & (FAILED | LOST),
-      colour = isBad ? colours.bad : colourOf(row);
+    const tone = toneOf(run, row),
+      hasCross = ["error", "warning"].includes(tone),
+      colour = colours[OUTCOME_COLOURS[tone]] ?? colourOf(row);
     const after = column => this.x(run.sent[row] + column[row]),
       handled = after(run.handled) || x2;
     const pen = this.ink(colour, alpha * 0.35);
@@ -272,13 +274,13 @@ export class Picture extends Canvas {
     }
     pen.lineWidth = 2;
     const crossY = priority ? y2 : this.y(run.lanes[run.target[row]]) - Math.min(18, this.lane / 2 - 3); // above a count
-    for (const side of isBad ? [-4, 4] : []) this.path(handled - 4, crossY + side, handled + 4, crossY - side).stroke();
+    for (const side of hasCross ? [-4, 4] : []) this.path(handled - 4, crossY + side, handled + 4, crossY - side).stroke();
     const isAlike = rows.every(each => run.typeOf(each) === run.typeOf(row));
     const name = (isAlike ? run.typeOf(row) : "mixed") + (rows.length > 1 ? ` ×${number(rows.length)}` : "");
     const text = `${name}: ${run.senderOf(row)} → ${run.targetOf(row)}`,
       count = isCounted ? rows.length : 0;
     if (priority) this.hits.push({ line, text, rows, count, rank: isCounted ? 0.1 : 0 });
-    if (isBad)
+    if (hasCross)
       this.hits.push({
         line: [handled, crossY, handled, crossY],
         text: `${text} ${run.endingOf(row)}`,

@@ -1,15 +1,16 @@
 // The list of requests, with a plot of their durations over time. It shares its place with the timeline.
 
 import { matcher } from "./filter.js";
+import { nothingFits } from "./rows.js";
 import { $, bisect, clamp, counted, duration, fill, h, number, own } from "./text.js";
 import { NO_CHOICE, change, chooseRequest, during, isFollowing, page, view } from "./view.js";
 import { showPath, waterfall } from "./waterfall.js";
 
 const PAGE = 50;
 const COLUMNS = { time: "Time", name: "Request", node: "Node", duration: "Duration", outcome: "Outcome" };
-const OUTCOMES = ["ok", "cancelled", "refused", "hid a failure", "unanswered", "failed"];
+const OUTCOMES = ["ok", "cancelled", "unknown", "refused", "hid a failure", "unanswered", "failed"];
 const badness = request => OUTCOMES.indexOf(request.outcome);
-const tone = request => ({ ok: "", cancelled: "", failed: "error" })[request.outcome] ?? "warning";
+const tone = request => ({ ok: "", cancelled: "", unknown: "unknown", failed: "error" })[request.outcome] ?? "warning";
 const sheet = $("request-sheet");
 
 let last = [],
@@ -65,10 +66,11 @@ function showList({ requests, count, problem }) {
     chosen.length < count && `${number(chosen.length)} of `,
     counted(count, "request"),
     isCut && " · of the earlier ones, only the failed and slowest; see all with --until",
+    page.run.gaps.length > 0 && " · others may be missing: see Problems",
   );
   if (!chosen.length) {
-    const words = count ? "No request fits." : problem || "The recordings have no request from outside.";
-    fill(sheet, h("p.soft", {}, own(words)));
+    const none = h("p.soft", {}, own(problem || "The recordings have no request from outside."));
+    fill(sheet, count ? nothingFits("request") : none);
     return;
   }
   const onclick = () => {
@@ -80,15 +82,16 @@ function showList({ requests, count, problem }) {
   fill(sheet, problem && h("p.soft", {}, problem), plot(chosen, longest), table(chosen, longest), more);
 }
 
-/** A request fits if the filters have left its message, or if the search names its outcome. */
+/** A request fits if the search has found its message or names its outcome, and if it has passed the chosen node. */
 function filter() {
-  const { rows } = page.shown,
-    fits = matcher(view.q);
-  return ({ id, row, name, node, outcome }) => {
-    if (rows[bisect(rows.length, index => rows[index], row)] === row) return true;
-    const isOfNode = ["", node, node.split(/[/:]/)[0]].includes(view.node) && ["", node].includes(view.entity);
-    const isFound = view.q === id || fits(`${name} ${node}`, { outcome });
-    return isOfNode && ["", name].includes(view.type) && isFound;
+  const { rows, found } = page.shown,
+    fits = matcher(view.q),
+    has = (all, row) => all[bisect(all.length, index => all[index], row)] === row;
+  return ({ id, row, name, node, passed, outcome }) => {
+    if (has(rows, row)) return true;
+    const hasPassed = !view.node || passed.some(each => [each, each.split("/")[0]].includes(view.node));
+    const isFound = has(found, row) || view.q === id || fits(`${name} ${node}`, { outcome });
+    return hasPassed && ["", node].includes(view.entity) && ["", name].includes(view.type) && isFound;
   };
 }
 

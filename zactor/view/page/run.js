@@ -25,12 +25,14 @@ const COLUMNS = {
 };
 const ID = /^\d{1,4}\.\d{1,4}\.\d{1,13}$/;
 const CHUNKS_KEPT = 200;
+const ENDS = ["process_restarting", "went_down"];
 
 export class Outdated extends Error {}
+export class Ended extends Error {}
 
 export async function ask(path) {
   const answer = await fetch(path).catch(() => {
-    throw new Error("zactor view has ended. Start it again, and open the new address.");
+    throw new Ended("zactor view has ended. Start it again, and open the new address.");
   });
   if (answer.status === 204) throw new Outdated();
   if (!answer.ok) throw new Error(await answer.text());
@@ -77,13 +79,27 @@ class Run {
         : span.text.match(/^\S*( off| by \S+| nothing)?/)[0];
       this.nodes[span.lane].spans.push(span);
     }
+    if (this.seed !== null) this.#addToSimulatedLog();
     const seen = new Map();
     for (const line of this.lines) {
-      const key = `${line.node}@${line.at}`;
+      // A link names a line by its content, since each reading of a run estimates the times anew.
+      const key = `${line.node}@${hashOf(JSON.stringify([line.event, line.message, line.fields]))}`;
       seen.set(key, (seen.get(key) ?? 0) + 1);
       line.key = `${key}.${seen.get(key)}`;
-      if (line.level === "error" || line.event === "process_restarting") this.nodes[line.lane]?.errors.push(line);
+      if (line.level === "error" || ENDS.includes(line.event)) this.nodes[line.lane]?.errors.push(line);
     }
+  }
+
+  /** Adds what only the simulator knows: when a node went down, and which message gave a bad answer. */
+  #addToSimulatedLog() {
+    for (const line of this.lines.filter(each => each.event === "bad_answer")) {
+      [line.message, line.of] = line.at === this.wrong ? this.blamed : ["", ""];
+    }
+    for (const { at, lane } of this.spans.filter(span => span.text === "down")) {
+      const node = this.nodes[lane].name;
+      this.lines.push({ at, lane, node, level: "warning", event: "went_down", message: "", fields: {} });
+    }
+    this.lines.sort((one, other) => one.at - other.at);
   }
 
   typeOf(row) {
@@ -204,6 +220,12 @@ export function numberOf(text) {
   if (!ID.test(text)) return 0n;
   const [process, life, sequence] = text.split(".").map(BigInt);
   return (process << 54n) | (life << 42n) | sequence;
+}
+
+function hashOf(text) {
+  let hash = 0;
+  for (let index = 0; index < text.length; index++) hash = Math.imul(hash, 31) + text.charCodeAt(index);
+  return (hash >>> 0).toString(36);
 }
 
 function places(column, value) {

@@ -2,9 +2,9 @@
 
 import { details } from "./details.js";
 import { linesBefore } from "./filter.js";
-import { lineRow, list, messageRow } from "./rows.js";
-import { $, brief, fill, h, own } from "./text.js";
-import { change, isFollowing, page, span, view } from "./view.js";
+import { lineRow, list, messageRow, nothingFits } from "./rows.js";
+import { $, brief, fill, h, number, own } from "./text.js";
+import { change, isFiltered, isFollowing, page, span, view } from "./view.js";
 
 const TABS = ["problems", "messages", "log", "details"];
 
@@ -40,18 +40,24 @@ export function showSide() {
 
 function listed(run, tab, items) {
   if (tab === "problems") {
+    const blamed = run.find(...run.blamed),
+      rowOf = each => ("row" in each ? messageRow(each.row, each.times) : lineRow(each)),
+      none = run.gaps.length ? "No warnings or errors in the rest of the run." : "No warnings or errors.";
     return [
       run.because.includes("\n") && h("p", {}, h("pre", {}, run.because)),
+      blamed >= 0 && [h("p.soft", {}, "The run went wrong at this message:"), list([blamed], messageRow)],
       run.gaps.map(gap => h("p.soft", {}, own(gap))),
-      list(items, lineRow) ?? h("p.soft", {}, "No warnings or errors."),
+      list(items, rowOf) ?? (isFiltered() ? nothingFits("problem") : h("p.soft", {}, none)),
     ];
   }
-  return (
-    list(run.isLive && isFollowing() ? items.toReversed() : items, tab === "log" ? lineRow : messageRow) ?? [
-      h("p.soft", {}, "Nothing in this time fits."),
-      view.to !== "" && h("button", { onclick: $("all").onclick }, "Show the whole run"),
-    ]
-  );
+  const [noun, all] = tab === "log" ? ["log line", page.shown.lines] : ["message", page.shown.rows],
+    isNewestFirst = (run.isLive && isFollowing()) || (run.because && `${view.at}` === `${run.wrong ?? run.last}`);
+  if (items.length) return list(isNewestFirst ? items.toReversed() : items, tab === "log" ? lineRow : messageRow);
+  if (!all.length && isFiltered()) return nothingFits(noun);
+  return [
+    h("p.soft", {}, `No ${noun} in this time. The whole run has ${number(all.length)}.`),
+    all.length > 0 && h("button", { onclick: $("all").onclick }, "Show the whole run"),
+  ];
 }
 
 export function attendSide() {

@@ -45,6 +45,8 @@ export function span() {
 export const moment = () =>
   view.at !== "" && isFinite(view.at) ? +view.at : Math.min(span()[1], page.run.wrong ?? page.run.last);
 
+export const isFiltered = () => Object.keys(NO_FILTER).some(name => view[name]);
+
 export const isFollowing = () => view.at === "" && view.to === "";
 
 function bounded(from, to) {
