@@ -6,11 +6,12 @@ in one node (Made Complex: colocation). All kinds build on `member`.
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from zactor.actor import link, on
 from zactor.errors import Refused
 from zactor.message import Ref, Refs
+from zactor.plugins.machines import new_machine
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.bootstrap import LOOK_S
 from zactor.replication.member import ServingMember
@@ -30,6 +31,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
 
     The other settings are:
 
+    - `machine_settings`: The settings of a typed `Machine`, by name.
     - `heartbeat`: The time between two heartbeats of the leader.
     - `election_timeout`: How long the leader must be silent before another peer runs for leader.
     - `lease`: How long a client may be silent before its session ends.
@@ -40,6 +42,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
 
     peers: Refs[Said] = link(overflow="drop", own=True, follow=True)
     machine: MachineName
+    machine_settings: dict[str, Any] = {}  # noqa: RUF012
 
     @property
     def machine_name(self) -> str:
@@ -51,7 +54,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
 
         The setting `machine` names the class of the state machine. Raises `UserError` if that class cannot be used.
         """
-        return self.hosting(machine(self.machine)())
+        return self.hosting(new_machine(machine(self.machine), self.machine_settings))
 
     @on(interleave=True)
     async def recover(self, message: Recover) -> Survived:  # noqa: ARG002

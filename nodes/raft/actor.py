@@ -7,12 +7,12 @@ actions, and `actions.py` carries them out. This file has the handlers, for peer
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
 from zactor.message import Envelope, Message, Refs
-from zactor.plugins.machines import code_of, machine_in, wrong_machine
+from zactor.plugins.machines import code_of, machine_in, new_machine, wrong_machine
 from zactor.plugins.registry import MachineName, machine
 from zactor.replication.identity import PeerIdentity
 from zactor.replication.identity_file import finish_setting_aside
@@ -71,6 +71,7 @@ class RaftPeer(ServingMember[Raft]):
 
     The other settings are:
 
+    - `machine_settings`: The settings of a typed `Machine`, by name.
     - `heartbeat`: The time between two heartbeats of the leader.
     - `election_timeout`: How long the leader must be silent before another peer runs for leader.
     - `lease`: How long a client may be silent before its session ends.
@@ -99,6 +100,7 @@ class RaftPeer(ServingMember[Raft]):
         | Superseded
     ] = link(overflow="drop", own=True, follow=True)
     machine: MachineName
+    machine_settings: dict[str, Any] = {}  # noqa: RUF012
     explain: bool = False
 
     takes_in_all: ClassVar[bool] = False
@@ -153,7 +155,7 @@ class RaftPeer(ServingMember[Raft]):
 
         The setting `machine` names the class of the state machine. Raises `UserError` if that class cannot be used.
         """
-        return self.hosting(machine(self.machine)())
+        return self.hosting(new_machine(machine(self.machine), self.machine_settings))
 
     @on
     def link_changed(self, change: LinkChanged) -> None:  # noqa: ARG002

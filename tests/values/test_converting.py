@@ -22,10 +22,10 @@ from zactor.kernel.queries.describing import Write
 from zactor.kernel.queries.descriptions import FieldArgument
 from zactor.message import decoder
 from zactor.plugins import registry
+from zactor.plugins.settings import typed_settings
 from zactor.testing.stage import stage_settings
 from zactor.topology import model
 from zactor.topology.read import read
-from zactor.topology.settings import typed_settings
 from zactor.values import codec, words
 from zactor.values.text import join
 

@@ -27,13 +27,13 @@ from zactor.errors import UserError
 from zactor.live.logs import Lines
 from zactor.message import Message, Ref
 from zactor.plugins import registry
+from zactor.plugins.settings import typed_settings
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.topology import model
 from zactor.topology.build import Node, Topology, load
 from zactor.topology.read import read as read_topology
-from zactor.topology.settings import typed_settings
 from zactor.units import ByteSize, Duration
 from zactor.values import codec, words
 

@@ -59,6 +59,11 @@ class MessageMethod(FunctionHolder):
     `interleave`, `concurrency` and `shield` are the options of `@on`.
     """
 
+    level = ""
+    """The level of a machine's `@query`."""
+    has_own_message = False
+    """Whether the method gets a message of its own, even if it overrides another."""
+
     def __init__(
         self,
         function: Any,
@@ -103,7 +108,8 @@ class MessageMethod(FunctionHolder):
             if self._place is None:
                 raise TypeError(f"{place_of(self.function)}: @method belongs above a `def` in the body of a class")
             owner, name = self._place
-            self._message = _message_class(_Signature(owner, name, self.function), self.options)
+            overridden = None if self.has_own_message else overridden_method(owner, name)
+            self._message = _message_class(_Signature(owner, name, self.function), self.options, overridden)
         return self._message
 
 
@@ -259,14 +265,16 @@ def _excludes_none(hint: Any) -> bool:
     return type(kind) is type and kind not in (object, type(None), typing.Union, types.UnionType)
 
 
-def _message_class(signature: _Signature, options: MessageOptions) -> type[Message[Any]]:
+def _message_class(
+    signature: _Signature, options: MessageOptions, overridden: MessageMethod | None
+) -> type[Message[Any]]:
     base = signature.base()
     renamed = renamed_parameters_of(signature.owner)
     defaults = {each.name: renamed.get(id(each.default), each.default) for each in signature.parameters}
     for name, default in defaults.items():
         signature.check_default(name, default)
     _give_function_its_defaults(signature, defaults)  # also for an override, which returns below
-    if (overridden := overridden_method(signature.owner, signature.name)) is not None:
+    if overridden is not None:
         return _inherited(signature, overridden, base, options)
 
     def body(*, is_keyword_only: bool) -> dict[str, Any]:

@@ -30,11 +30,14 @@ from zactor.errors import (
     UserError,
 )
 from zactor.kernel.asking.retries import AskRetries, is_passing, until_answered
+from zactor.kernel.formats.layouts import MARK, Layout
+from zactor.kernel.formats.machine_calls import machine_of
 from zactor.kernel.queries.describing import Describe, Encoded, Question, Show, Write
 from zactor.kernel.queries.descriptions import KindDescription, MessageDescription, ShownAnswer, built, shown
 from zactor.message import Message, Opaque, decoder
 from zactor.plugins import registry
 from zactor.plugins.apart import ForeignCode, apart, only_shipped
+from zactor.replication.messages import Level
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance
 from zactor.units import format_duration
@@ -66,16 +69,21 @@ class NodeAsker:
     All steps until the answer share `timeout_s`. Each item of a stream gets the whole timeout.
     """
 
-    def __init__(self, client: TopologyClient, node: str, timeout_s: float, *, is_exact: bool = False) -> None:
-        client.ref(node)
+    def __init__(
+        self, client: TopologyClient, node: str, timeout_s: float, *, is_exact: bool = False, level: Level | None = None
+    ) -> None:
         self._is_exact = is_exact
+        self._level = level
         self._client = client
         self._node = node
         self._timeout_s = timeout_s
         self._processes = client.topology.processes
         self._instances = {each.name: each for process in self._processes for each in process.instances}
         self._is_routed = node_of(node) in client.book.sharded
-        own = client.names(node_of(node)) if self._is_routed else [node]
+        is_group = "machine" in getattr(self._instances.get(f"{node}/0"), "settings", ())
+        if not is_group:
+            client.ref(node)
+        own = client.names(node_of(node)) if self._is_routed or is_group else [node]
         self._own = [self._instances[name] for name in own if name in self._instances]
         if not self._own:
             raise UserError(f"{node} is not a node of the topology; this command can send messages only to nodes")
@@ -94,6 +102,9 @@ class NodeAsker:
         """Ask the node. Yield its answer, or the items of a stream as they come."""
         found, message = await self._message(name, fields, body)
         try:
+            if found.message.level is not None:
+                yield [await self._shown(found, await self._machine_answer(found.message.level, message))]
+                return
             if not found.message.is_stream:
                 yield [await self._shown(found, await self._client.ask(self._node, message, self._left_s()))]
                 return
@@ -105,6 +116,25 @@ class NodeAsker:
             raise (Refused(text, refusal.detail) if wire in found.kind.refusals else refusal) from None
         except (AskTimeout, OutcomeUnknown) as failure:
             raise type(failure)(str(failure).replace(Opaque.wire, found.message.wire, 1)) from None
+
+    async def _machine_answer(self, own_level: str, call: Any) -> Opaque:
+        """Send the encoded call of a machine's method to its group. A query to one peer stays with that peer."""
+        from zactor.clients.group_calls import GroupCalls, answer_within
+        from zactor.machines.client import result_in, send_call
+        from zactor.replication.client import SessionClient
+
+        groups = GroupCalls(self._client)
+        if own_level:
+            session = SessionClient(self._client, [self._client.ref(each.name) for each in self._own])
+        else:
+            session = groups.of(self._node).session
+        sent = send_call(session, bytes(call.body), own_level, self._level)
+        try:
+            answer = await answer_within(sent, self._node, self._left_s(), is_query=bool(own_level))
+        finally:
+            await groups.close()
+        result = result_in(session, answer)
+        return Opaque(name="", body=result.value, layout=Layout(MARK, result.layout) if result.layout else None)
 
     async def _shown(self, found: FoundMessage, answer: Any) -> ShownAnswer:
         if not isinstance(answer, Opaque):
@@ -151,6 +181,14 @@ class NodeAsker:
         if given_timeout_s() is None:  # a timeout that the user has given is for the whole command
             await self._connect()
         found = await self._find(name)
+        if self._level is not None and not found.message.level:
+            raise UserError(f"--level is for a @query of a machine, and {name} is none")
+        if found.message.level is None:
+            self._client.ref(self._node)  # only a machine's method goes to a whole group
+        elif self._is_send:
+            raise UserError(
+                f"{name} is a method of a machine, so it has an answer: use `zactor ask` in place of `send`"
+            )
         if self._is_send and found.message.is_stream:
             raise UserError(f"{name} is a stream, so it needs a reader: use `zactor ask` in place of `send`")
         reading_s = time.monotonic()
@@ -226,7 +264,9 @@ class NodeAsker:
         first = instances[0]
         try:
             with only_shipped():
-                self._classes[first.kind] = self._kind_of(first.name)
+                kind = self._kind_of(first.name)
+                machine_of(kind, first.settings)  # a user's machine is described by its process, too
+                self._classes[first.kind] = kind
         except (ForeignCode, UserError) as problem:
             if isinstance(problem, UserError) and not registry.is_file(
                 first.kind
@@ -300,7 +340,8 @@ class NodeAsker:
         return kinds_in(self._processes, [name])[name]
 
     def _answered(self, name: str, query: Question) -> bytes:
-        return encoded(query.answered(self._kind_of(name)))
+        kind = self._kind_of(name)
+        return encoded(query.answered(kind, machine_of(kind, self._instances[name].settings)))
 
 
 def _named(kind: KindDescription, name: str) -> list[MessageDescription]:

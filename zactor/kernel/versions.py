@@ -24,6 +24,7 @@ from zactor.kernel.formats.layouts import (
     Reading,
     answer_layout,
     layout_of,
+    mapping_decoder,
     reading,
     signed,
 )
@@ -31,8 +32,7 @@ from zactor.kernel.formats.wire import Several
 from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder, item_type
 from zactor.values.bulk import put_together, unsplit
 from zactor.values.classes import is_shipped
-from zactor.values.codec import encoded, read
-from zactor.values.reading import is_beyond_c
+from zactor.values.codec import read
 
 KINDS_MAX = 10_000
 """The most kinds that an actor's class remembers, since another process could name any number of kinds."""
@@ -109,7 +109,7 @@ def read_body(kind: type[Message[object]], message: Opaque) -> Any:
     """Decode an `Opaque` without bulk, which any version of a class has written. Raises as `read_message` does."""
     if message.layout is None or message.layout.mark == layout_of(kind).mark:
         return read(decoder(kind), kind, message.body)
-    return _decoder(kind, reading(kind, message.layout.text))(message.body)
+    return mapping_decoder(kind, reading(kind, message.layout.text))(message.body)
 
 
 def _handler_for_layout(own: Handler, layout: Layout | None) -> Handler:
@@ -120,7 +120,7 @@ def _handler_for_layout(own: Handler, layout: Layout | None) -> Handler:
                 f"the sender uses a different version of {layout_of(own.message)}, and has not described its fields"
             )
         how = reading(own.message, layout.text)
-        decode = _decoder(own.message, how)
+        decode = mapping_decoder(own.message, how)
     except LayoutMismatch as problem:
         how = Reading(None, ())
         decode = functools.partial(_refuse, str(problem))
@@ -129,24 +129,6 @@ def _handler_for_layout(own: Handler, layout: Layout | None) -> Handler:
 
 def _refuse(because: str, _body: object) -> object:
     raise LayoutMismatch(because)
-
-
-def _decoder(kind: Any, how: Reading) -> Callable[[Any], Any]:
-    decode = decoder(kind)
-    if how.map is None and not how.problem:
-        return functools.partial(read, decode, kind)
-
-    def decode_mapped(body: Any) -> Any:
-        try:
-            return read(decode, kind, body if how.map is None else encoded(how.map(msgspec.msgpack.decode(body))))
-        except msgspec.ValidationError as problem:
-            if how.problem:
-                raise LayoutMismatch(f"{problem}. {how.problem}") from None
-            if is_beyond_c(problem):  # else `read` would try the body without its mapping
-                raise LayoutMismatch(str(problem)) from None
-            raise
-
-    return decode_mapped
 
 
 @functools.lru_cache(maxsize=4096)
@@ -170,7 +152,7 @@ def read_answer(
         if layout is None:
             raise LayoutMismatch(f"the sender uses a different version of {own}, and has not described its fields")
         how = reading(kind.answer, layout.text)
-        return put_together(_decoder(kind.answer, how), body, blobs, how.blobs, owns_blobs=owns_blobs)
+        return put_together(mapping_decoder(kind.answer, how), body, blobs, how.blobs, owns_blobs=owns_blobs)
     decode = answer_decoder(kind)
     if blobs:
         return put_together(functools.partial(read, decode, kind.answer), body, blobs, owns_blobs=owns_blobs)

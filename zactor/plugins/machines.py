@@ -13,12 +13,19 @@ from contextlib import suppress
 from hashlib import blake2b
 from importlib.machinery import PathFinder
 from pathlib import Path
+from typing import Any
 
 from zactor.errors import UserError
+from zactor.machines.adapter import MachineAdapter
+from zactor.machines.definitions import definition_of
+from zactor.machines.machine import is_machine
 from zactor.plugins import kept_code, loaded_code, registry
 from zactor.plugins.import_scan import imports_in
+from zactor.plugins.settings import convert_settings, typed_settings
 from zactor.replication.fingerprints import MachineCode
 from zactor.replication.machine_guard import async_methods
+from zactor.replication.statemachine import StateMachine
+from zactor.values.text import join
 from zactor.version import VERSION
 
 FILES_MAX = 500
@@ -35,12 +42,39 @@ def machine_in(kind: type, settings: Mapping[str, object]) -> object | None:
     return None
 
 
-def wrong_machine(settings: Mapping[str, object]) -> Iterator[tuple[str, str]]:
-    """For `check_config`: yield the refusal of the setting `machine`, if the class has an `async` method."""
+def new_machine(kind: Any, settings: dict[str, Any]) -> StateMachine:
+    """Return an empty state machine of a class, with the `machine_settings` of a peer. Raises `UserError`."""
+    for setting, problem in _wrong_class(kind, settings):
+        raise UserError(f"{setting}: {problem}")
+    if is_machine(kind):
+        return MachineAdapter(kind, typed_settings(kind, settings))  # type: ignore[arg-type]
+    made: StateMachine = kind()
+    return made
+
+
+def wrong_machine(settings: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """For `check_config`: yield each reason why a peer with these settings cannot host its state machine."""
     name = settings.get("machine")
     with suppress(UserError):  # the check of the setting itself names a machine that cannot be loaded
-        if isinstance(name, str) and (refusal := async_methods(registry.machine(name))):
+        if isinstance(name, str):
+            yield from _wrong_class(registry.machine(name), settings.get("machine_settings") or {})
+
+
+def _wrong_class(kind: Any, settings: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    if not is_machine(kind):
+        if refusal := async_methods(kind):
             yield "machine", refusal
+        if settings:
+            yield "machine_settings", f"only a subclass of Machine has settings, and {kind.__name__} is none"
+        return
+    converted, problems = convert_settings(kind, settings)  # type: ignore[arg-type]
+    for problem in problems:
+        yield "machine_settings", f"{join('', *problem.path)}: {problem.message}{problem.hint}"
+    if not problems:
+        try:
+            definition_of(kind, converted)
+        except UserError as error:
+            yield "machine", str(error)
 
 
 @functools.lru_cache(maxsize=64)

@@ -7,7 +7,6 @@ With this description, tools show the bytes as values of those types, and import
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping
 from typing import Any
 
 import msgspec
@@ -33,12 +32,6 @@ class MachineShapes(msgspec.Struct, frozen=True, array_like=True):
     commands: BodyShape = BodyShape()
     queries: BodyShape = BodyShape()
     answers: BodyShape = BodyShape()
-
-
-def machine_of(kind: type, settings: Mapping[str, object]) -> object | None:
-    """Return the class of the state machine that a peer of Raft or Paxos runs, or None for another kind of actor."""
-    find = getattr(kind, "_machine_of_member_parts", None)  # of `RaftPeer` and `PaxosMember`
-    return None if find is None else find(settings)
 
 
 @functools.lru_cache(maxsize=64)

@@ -26,6 +26,7 @@ from msgspec.msgpack import Ext
 from zactor.classes.callables import check_result
 from zactor.errors import DiskFull
 from zactor.kernel.cell import Cell, Mail, chain_of
+from zactor.kernel.formats.machine_calls import machine_of
 from zactor.kernel.formats.wire import FRAME_BYTES
 from zactor.kernel.interface import OwnedKernel
 from zactor.kernel.type_checks import warn_if_too_large
@@ -50,7 +51,7 @@ from zactor.recording.file import (
     Sink,
 )
 from zactor.recording.handlers import Code, handlers_of, is_shipped, without_secrets
-from zactor.recording.machines import machine_of, shapes_of
+from zactor.recording.machines import shapes_of
 from zactor.recording.pieces import gaps, keep_pieces
 from zactor.recording.rows import (
     RUN_MIN,

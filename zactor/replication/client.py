@@ -327,6 +327,14 @@ class SessionClient:
         """
         return (self._door.now_ns() - self._heard_ns) / 1e9
 
+    def see_index(self, index: int = 0) -> int:
+        """Note that an answer has shown the state after the command `index`. Return the highest such index so far.
+
+        Pass the result to `query` as `at_least`, for the level `session`. Another group begins with 0 again.
+        """
+        self._seen = max(self._seen, index)
+        return self._seen
+
     def follow(self, targets: Sequence[Ref[Any]]) -> None:
         """Send all further requests and retries to the given replicas. The session stays open."""
         self._route.follow(targets)

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 
 import msgspec
+from msgspec.structs import replace
 
 DIGESTS_KEPT = 8
 """The digests in a report. They are about a second apart, and reports travel twice a second."""
@@ -20,32 +21,46 @@ TIE_NS = 3 * 10**9
 
 
 class StateDigest(msgspec.Struct, frozen=True, array_like=True):
-    """The digest and the fingerprint after `applied` commands, which the entries up to `index` have brought."""
+    """The digest and the fingerprint after `applied` commands, which the entries up to `index` have brought.
+
+    The digest of a typed machine covers only one `part` of the state.
+    """
 
     applied: int
     index: int
     digest: int
     fingerprint: int | None = None
+    part: int = 0
+
+    @property
+    def subject(self) -> tuple[int, int]:
+        """Digests with the same subject must be equal."""
+        return self.applied, self.part
 
 
 class DigestReport(msgspec.Struct, frozen=True, array_like=True):
-    """The last digests of the peer `node`, the oldest first, and the mark of the `code` that computed them."""
+    """The last digests of the peer `node`, the oldest first, and the mark of the `code` that computed them.
+
+    `definition` marks the version and the settings that the peer wants for its typed machine (`defining.py`).
+    """
 
     node: str
     code: int
     digests: tuple[StateDigest, ...] = ()
+    definition: int = 0
 
 
 class Difference(msgspec.Struct, frozen=True):
     """A state differs from that of the peers `others`, since one of the entries from `first_index` to `last_index`.
 
-    `is_tie`: the others are no majority either.
+    `is_tie`: the others are no majority either. `part` is that of the digest which has found the difference.
     """
 
     first_index: int
     last_index: int
     others: tuple[str, ...]
     is_tie: bool
+    part: int = 0
 
 
 class Comparison:
@@ -54,19 +69,19 @@ class Comparison:
     `is_unstable`: equal states were seen to have different digests, so the digests prove nothing.
     """
 
-    def __init__(self, node: str, code: int) -> None:
-        self.own = DigestReport(node, code)
+    def __init__(self, node: str, code: int, definition: int = 0) -> None:
+        self.own = DigestReport(node, code, (), definition)
         self.others: dict[str, DigestReport] = {}
         self.difference: Difference | None = None
         self.is_unstable = False
-        self._agreed_index = 0  # the last index at which a majority had this peer's digest
+        self._agreed: Counter[int] = Counter()  # by part: the last index at which a majority had this peer's digest
         self._outvoted: set[str] = set()  # their other digests count for nothing, also while the majority is away
         self._judged: tuple[DigestReport, list[DigestReport]] = self.own, []  # the input of the last `judge`
-        self._tied_ns: dict[int, int] = {}  # by count of commands: since when there is a tie
+        self._tied_ns: dict[tuple[int, int], int] = {}  # by subject: since when there is a tie
 
     def add(self, digest: StateDigest) -> None:
         """Note a digest of this peer."""
-        self.own = DigestReport(self.own.node, self.own.code, (*self.own.digests, digest)[-DIGESTS_KEPT:])
+        self.own = replace(self.own, digests=(*self.own.digests, digest)[-DIGESTS_KEPT:])
 
     def hear(self, reports: Iterable[DigestReport]) -> None:
         """Note the reports of other peers."""
@@ -75,7 +90,7 @@ class Comparison:
     def give_up(self) -> None:
         """Stop comparing and reporting, since the digest is unstable."""
         self.is_unstable = True
-        self.own = DigestReport(self.own.node, 0)
+        self.own = replace(self.own, code=0, digests=())
         self.difference = None
 
     def judge(self, nodes: Collection[str], now_ns: int) -> None:
@@ -90,7 +105,7 @@ class Comparison:
         tied_ns = self._tied_ns
         self._tied_ns = {}
         for own in self.own.digests:
-            theirs = {report.node: each for report in alike for each in report.digests if each.applied == own.applied}
+            theirs = {report.node: each for report in alike for each in report.digests if each.subject == own.subject}
             if any(_is_only_digest_other(own, each) for each in theirs.values()):
                 self.give_up()
                 return
@@ -105,8 +120,8 @@ class Comparison:
             rival_count = max(Counter(against.values()).values(), default=0)
             is_decided = 2 * max(own_count, rival_count) > 1 + len(alike)
             if against and not is_decided:
-                self._tied_ns[own.applied] = tied_ns.get(own.applied, now_ns)
-                if now_ns - self._tied_ns[own.applied] < TIE_NS:
+                self._tied_ns[own.subject] = tied_ns.get(own.subject, now_ns)
+                if now_ns - self._tied_ns[own.subject] < TIE_NS:
                     continue
                 is_decided = True  # no further report has come, so the votes count as they are
             if 2 * own_count > 1 + len(theirs):
@@ -118,20 +133,21 @@ class Comparison:
 
     def _agree(self, own: StateDigest) -> None:
         known = self.difference
-        if known is None or own.index >= known.last_index:
+        if known is None or (own.index >= known.last_index and own.part == known.part):
             self.difference = None
-            self._agreed_index = max(self._agreed_index, own.index)
+            self._agreed[own.part] = max(self._agreed[own.part], own.index)
 
     def _differ(self, own: StateDigest, others: tuple[str, ...], *, is_tie: bool) -> None:
-        if own.index < self._agreed_index:
+        agreed_index = self._agreed[own.part]
+        if own.index < agreed_index:
             return  # the states have become equal since
         known = self.difference
         if known is not None:
             is_tie = is_tie and known.is_tie  # a majority that has gone away was still right
-            self.difference = Difference(known.first_index, min(known.last_index, own.index), others, is_tie)
+            self.difference = replace(known, last_index=min(known.last_index, own.index), others=others, is_tie=is_tie)
         else:
-            first_index = self._agreed_index + 1 if self._agreed_index < own.index else 1
-            self.difference = Difference(first_index, own.index, others, is_tie)
+            first_index = agreed_index + 1 if agreed_index < own.index else 1
+            self.difference = Difference(first_index, own.index, others, is_tie, own.part)
 
 
 def _is_only_digest_other(one: StateDigest, other: StateDigest) -> bool:

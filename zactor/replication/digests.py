@@ -7,6 +7,9 @@ a slow peer and a fast peer still share every digest of the slow one.
 A digest cannot be interrupted. So each is timed, and the next one waits until the cost is 1 % of the time that has
 passed: half of that for periods, a quarter for quiet moments, a quarter for snapshots. A digest that takes so long that
 an election might begin is not called again.
+
+A typed machine reads its state for a digest. So each of its digests covers only the part that the log's time names, and
+they may take 4.5 % of the time.
 """
 
 from __future__ import annotations
@@ -23,10 +26,11 @@ from zactor.units import format_duration
 
 from .comparing import Comparison, DigestReport, StateDigest
 from .fingerprints import MachineCode, fingerprint
-from .machine_guard import BUGS, MachineBug, Seal
+from .machine_guard import BUGS, MachineBug, Seal, class_of_machine
 from .reads import NEVER_NS
 from .roster import Roster
 from .service import Service
+from .statemachine import Adapter
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
@@ -42,8 +46,11 @@ PERIOD_NS_MIN = 1 << 30
 PAUSES = {"period": 200, "quiet": 400, "snapshot": 400}
 """By occasion: the pause after a digest, as a multiple of its cost. 1/200 + 1/400 + 1/400 = 1 %."""
 
-PERIOD_COSTS = 256
-"""A period is at least this multiple of the cost. So the pause is over when the next period begins."""
+PART_PAUSES = {"period": 24, "quiet": 24, "snapshot": 400}
+"""The same for a typed machine. A group is either busy or quiet, so the first two share their pause."""
+
+PERIOD_PAUSES = 1.28
+"""A period is at least this multiple of its pause. So the pause is over when the next period begins."""
 
 SLOW_SHARE = 4
 """Two digests in a row that take this part of the election timeout are too slow; so is one that takes all of it."""
@@ -76,8 +83,11 @@ class Digests:
         self._guard = service.sessions.guard
         self._clock = ClusterClock(cell)
         self._cell = cell
-        kind = type(self._guard.machine)
-        has_state = hasattr(kind, "snapshot")  # a copy of a shard keeps its rows elsewhere
+        machine = service.machine
+        kind = class_of_machine(machine)
+        self._is_typed = isinstance(machine, Adapter)
+        self._pauses = PART_PAUSES if self._is_typed else PAUSES
+        has_state = hasattr(machine, "snapshot")  # a copy of a shard keeps its rows elsewhere
         code = code_of(kind) if code_of and has_state else None
         self._is_on = code is not None
         self._is_shipped = code is not None and code.is_shipped
@@ -89,7 +99,8 @@ class Digests:
         self._told: tuple[DigestReport, ...] = ()
         self.too_slow = ""
         self.untold: set[str] = set()
-        self.comparison = Comparison(member.own_name, 0 if code is None else self._recorded(code.mark))
+        _, wanted = machine.definition_marks() if isinstance(machine, Adapter) else (0, 0)
+        self.comparison = Comparison(member.own_name, 0 if code is None else self._recorded(code.mark), wanted)
         self._code = self.comparison.own.code
         if self._is_on:
             self._time_empty_machine()
@@ -99,7 +110,7 @@ class Digests:
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two turns."""
         counts = [each.applied for each in self.comparison.own.digests]
-        assert counts == sorted(set(counts)), "each digest is of a later state than the one before"
+        assert counts == sorted(counts), "no digest is of an earlier state than the one before"
         assert max([self._looked_applied, *counts]) <= self._service.applied, "no digest is of a future state"
         assert self._is_on or not (counts or self.untold), "a member without digests takes none, and tells of none"
         assert not (self._is_shipped and self.too_slow), "the digests of zactor's own machines are never given up"
@@ -117,64 +128,71 @@ class Digests:
             self._guard.machine.digest()
         self._note_time(self._clock.raw_ns() - began_ns, is_sure=True)
 
-    def _measure(self) -> Seal | None:
-        """Return the digest and the fingerprint of the present state, or None if there can be none."""
+    def _measure(self, part: int = 0) -> Seal | None:
+        """Return the digest and the fingerprint of the present state or of a `part`, or None if there can be none."""
         if not self._is_on or self.too_slow or self._guard.halt is not None:
             return None
         clock = self._clock
         began_ns = clock.raw_ns()
         try:
-            digest = self._guard.digest()
+            digest = self._guard.digest(part if self._is_typed else None)
         except MachineBug:  # the guard has reported it
             digest = None
         self._note_time(clock.raw_ns() - began_ns)
-        mark = None if digest is None or self._is_shipped else fingerprint(self._guard.machine)
+        is_stable = self._is_shipped or self._is_typed
+        mark = None if digest is None or is_stable else fingerprint(self._guard.machine)
         digest, mark = self._recorded((digest, mark))
         self._cost_ns = clock.raw_ns() - began_ns
         return None if digest is None else Seal(self._code, digest, mark)
 
     def _note_time(self, took_ns: int, *, is_sure: bool = False) -> None:
         timeout_ns = self._member.election_timeout
-        is_slow = took_ns > timeout_ns // SLOW_SHARE and not self._is_shipped
+        is_slow = took_ns > timeout_ns // (2 if self._is_typed else SLOW_SHARE) and not self._is_shipped
         once_ns_max = timeout_ns // 2 if is_sure else timeout_ns  # a single slow digest may be due to a busy computer
         if is_slow and (self._was_slow or took_ns > once_ns_max):
             took = format_duration(took_ns // 10**6 * 10**6)
-            name = type(self._guard.machine).__name__
-            self.too_slow = (
-                f"{name}.digest took {took}, which may begin an election, so states are not compared; keep the digest "
-                "up to date in apply, or raise election_timeout"
+            name = class_of_machine(self._guard.machine).__name__
+            fix = (
+                "raise election_timeout"
+                if self._is_typed
+                else "keep the digest up to date in apply, or raise election_timeout"
             )
+            self.too_slow = f"{name}.digest took {took}, which may begin an election, so states are not compared; {fix}"
             self._member.log.warning("digest_too_slow", because=self.too_slow)
         self._was_slow = is_slow
 
-    def _measure_for(self, occasion: str) -> Seal | None:
+    def _measure_for(self, occasion: str, part: int = 0) -> Seal | None:
         now_ns = self._member.now_ns()
-        if now_ns < self._paused_ns[occasion]:
+        pause = "period" if self._is_typed and occasion == "quiet" else occasion
+        if now_ns < self._paused_ns[pause]:
             return None
-        measured = self._measure()
-        self._paused_ns[occasion] = now_ns + PAUSES[occasion] * self._cost_ns
+        measured = self._measure(part)
+        self._paused_ns[pause] = now_ns + self._pauses[occasion] * self._cost_ns
         return measured
 
-    def _take(self, occasion: str, index: int) -> None:
+    def _take(self, occasion: str, index: int, time_ns: int) -> None:
+        """Take the digest of the present state. For a typed machine, take that of the part for the log's `time_ns`."""
         applied = self._service.applied
-        known = self.comparison.own.digests
-        if not applied or (known and known[-1].applied == applied):
+        part = time_ns // PERIOD_NS_MIN % Adapter.DIGEST_PARTS if self._is_typed else 0
+        if not applied or any(each.subject == (applied, part) for each in self.comparison.own.digests):
             return
         if self.comparison.is_unstable or not self._roster.refs:
             return
-        measured = self._measure_for(occasion)
+        measured = self._measure_for(occasion, part)
         if measured is not None:
-            self.comparison.add(StateDigest(applied, index, measured.digest, measured.fingerprint))
+            self.comparison.add(StateDigest(applied, index, measured.digest, measured.fingerprint, part))
 
     def _on_period(self, index: int, time_ns: int) -> int:
         """Take a digest before the entry `index`, whose time begins a period. Return the start of the next period."""
-        self._take("period", index - 1)
-        period_ns = max(PERIOD_NS_MIN, 1 << (PERIOD_COSTS * self._cost_ns).bit_length())
+        self._take("period", index - 1, time_ns)
+        least_ns = int(PERIOD_PAUSES * self._pauses["period"] * self._cost_ns)
+        period_ns = max(PERIOD_NS_MIN, 1 << least_ns.bit_length())
         return NEVER_NS if self.too_slow else (time_ns // period_ns + 1) * period_ns
 
     def for_status(self) -> int:
         """Return the digest of the sessions and the machine, or 0 if the machine can give none."""
-        if self.too_slow or self._guard.halt is not None:
+        is_large = self._is_typed and Adapter.DIGEST_PARTS * self._cost_ns > self._member.election_timeout // SLOW_SHARE
+        if self.too_slow or is_large or self._guard.halt is not None:
             return 0
         try:
             return self._service.sessions.digest()
@@ -188,7 +206,7 @@ class Digests:
             return
         service = self._service
         if service.applied == self._looked_applied:
-            self._take("quiet", service.applied_index)
+            self._take("quiet", service.applied_index, service.time_now_ns())
         self._looked_applied = service.applied
         comparison = self.comparison
         was_unstable = comparison.is_unstable

@@ -17,11 +17,11 @@ from typing import Protocol, TypeAlias, cast
 
 import msgspec
 
-from zactor.errors import Corrupt, Refused
+from zactor.errors import Corrupt, Refused, is_own_file
 from zactor.storage.journal import RECORD_SIZE_MAX
 
 from .messages import MachineFailed, Unavailable
-from .statemachine import Entry, Numbering, Rewindable, StateMachine, Timed, WatchAnswer, Watched
+from .statemachine import Adapter, Entry, Numbering, Rewindable, StateMachine, Timed, WatchAnswer, Watched
 
 METHODS = ("apply", "end_session", "query", "events", "snapshot", "restore", "digest", "watch", "unwatch", "rewound")
 
@@ -29,7 +29,7 @@ RENUMBER = "_renumber_after_recovery"
 """The method of a machine that can replace the indices that it has given to clients. Only `kv.store` has it."""
 
 SCREEN = "_screen_for_log"
-"""The method of a machine that can replace a change before it enters the log. Only `kv.store` has it."""
+"""The method of a machine that can replace a change before it enters the log: `kv.store` and an `Adapter`."""
 
 BUGS = (Exception, SystemExit)
 """The exceptions that are bugs of a machine. Libraries such as argparse raise `SystemExit`."""
@@ -50,7 +50,7 @@ class MachineBug(Exception):
     """A `method` of a state machine has raised, or has returned the wrong thing. `trace` has the traceback, if any."""
 
     def __init__(self, machine: object, method: str, finding: str, trace: str = "") -> None:
-        super().__init__(f"{type(machine).__name__}.{method} {finding}")
+        super().__init__(f"{class_of_machine(machine).__name__}.{method} {finding}")
         self.method = method
         self.trace = trace
 
@@ -73,6 +73,11 @@ class _FullMachine(StateMachine, Timed, Watched, Numbering, Rewindable, Protocol
 
 class _WrongResult(Exception):
     """A method has returned the wrong thing. The text follows the name of the method."""
+
+
+def class_of_machine(machine: object) -> type:
+    """Return the class that a user has written: that of a state machine, or the one that an adapter runs."""
+    return machine.kind if isinstance(machine, Adapter) else type(machine)
 
 
 def async_methods(kind: object) -> str:
@@ -257,10 +262,10 @@ class MachineGuard:
             self.bugs.pop("due_ns", None)
         return due_ns
 
-    def digest(self) -> int:
-        """Return the machine's digest as 64 bits without a sign. Raises `MachineBug`."""
+    def digest(self, part: int | None = None) -> int:
+        """Return the digest of the machine, or of a `part` of an `Adapter`, in 64 bits. Raises `MachineBug`."""
         with self._noting("digest"):
-            digest: object = self.machine.digest()
+            digest: object = self.machine.digest() if part is None else cast("Adapter", self.machine).digest_of(part)
             if not isinstance(digest, int):
                 raise _wrong("returned", digest, "an int")
         self.bugs.pop("digest", None)
@@ -321,6 +326,10 @@ class MachineGuard:
             return MachineBug(self.machine, method, str(error))
         text = traceback.format_exception_only(error)[-1].strip()[:ERROR_LENGTH_MAX]
         trace = "".join(traceback.format_exception(error))
+        frames = [each for each in traceback.extract_tb(error.__traceback__) if not is_own_file(each.filename)]
+        if frames and method == "apply":  # the outermost is the user's, also if a library has raised
+            own = [each for each in frames if each.filename == frames[0].filename][-1]
+            text += f" (in {own.name} at {own.filename.rpartition('/')[2]}:{own.lineno})"
         bug = MachineBug(self.machine, method, f"raised {_sendable(text)}", _sendable(trace))
         bug.__cause__ = error
         return bug

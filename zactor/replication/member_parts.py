@@ -26,6 +26,7 @@ from zactor.message import Ref
 
 from .bootstrap import Founding
 from .coretimer import CoreTimer
+from .defining import Definer
 from .digests import Digests
 from .diskspace import DiskSpace
 from .driver import CoreDriver
@@ -70,6 +71,7 @@ class MemberParts:
     machine_health: MachineHealth  # says whether the state can be trusted
     laggards: Laggards  # knows which peers stay behind
     snapshotter: Snapshots[Any]  # takes, sends and installs snapshots
+    definer: Definer  # puts a new version or new settings of a typed machine in force
     core_driver: CoreDriver  # takes the actions of the core at the end of each turn
 
     # These belong to one log, and need the founding or the core.
@@ -115,6 +117,7 @@ class MemberParts:
         self.snapshotter = self.snapshotter_class(
             member, cell, files, self._cutting, self.roster, self.digests, self.laggards
         )
+        self.definer = Definer(member, service, self.digests.comparison, self.snapshotter.rewrite, self._replicas)
         service.snapshot_by(self.snapshotter.rewrite)
         self.core_driver = CoreDriver(member, service, self.snapshotter, self.disk_space, self.core_timer)
         member.saving = Saving(member, files, member.send_to, self.core_driver.go_on)
@@ -148,3 +151,7 @@ class MemberParts:
     def lags(self) -> dict[str, int]:
         """At the leader: return how many committed entries each node lacks."""
         return {self.roster.node_of(name): max(lag, 0) for name, lag in self.actions.lags().items()}
+
+    def _replicas(self) -> set[str]:
+        """At the leader: return the other members that apply the log. Acceptors are not among the `peers`."""
+        return {peer.name for peer in getattr(self._member, "peers", ())} & self.lags().keys()

@@ -203,3 +203,27 @@ class Rewindable(Protocol):
         zactor calls this method at every replica, at the same position in the log.
         """
         ...
+
+
+class Adapter:
+    """The base of the state machine that runs a typed `Machine` of the class `kind`: see `zactor/machines`.
+
+    Its version and settings come from the log (`defining.py`), and its digest has `DIGEST_PARTS` parts (`digests.py`).
+    """
+
+    DIGEST_PARTS = 7
+    """An odd number, so that a peer whose period is a power of two still comes to each part."""
+
+    kind: type
+
+    def definition_marks(self) -> tuple[int, int]:
+        """Return the marks of the definition in force, which is 0 before the first, and of this peer's wanted one."""
+        raise NotImplementedError
+
+    def definition_entry(self) -> bytes:
+        """Return the command that puts the wanted definition in force."""
+        raise NotImplementedError
+
+    def digest_of(self, part: int) -> int:
+        """Return the digest of one part of the state."""
+        raise NotImplementedError

@@ -131,7 +131,7 @@ PLACES = {
     ("zactor.kernel.asking", "zactor.kernel.asking"): "mapping numbered",
     ("zactor.kernel.connections", "zactor.kernel.connections"): "fragments lane link loans rights window",
     ("zactor.kernel.delivery", "zactor.kernel.delivery"): "backlogs busy deferring peers release_check",
-    ("zactor.kernel.formats", "zactor.kernel.formats"): "layouts matching reports type_tables wire work",
+    ("zactor.kernel.formats", "zactor.kernel.formats"): "layouts machine_calls matching reports type_tables wire work",
     ("zactor.kernel.queries", "zactor.kernel.queries"): "capacity describing descriptions",
     ("zactor.kernel.streaming", "zactor.kernel.streaming"): "stream_parts",
     ("zactor.kernel.topics", "zactor.kernel.topics"): "missed publishing subscribing",
@@ -149,6 +149,7 @@ PLACES = {
         " speakers stalls stamps telemetry vitals watchdog"
     ),
     ("zactor.live.net", "zactor.live.net"): "curve ipc tcp_monitor zmtp",
+    ("zactor.machines", "zactor.machines"): "definitions machine snapshots",
     ("zactor.plugins", "zactor.plugins"): "apart clashes import_path import_scan kept_code libraries registry",
     ("zactor.recording", "zactor.recording"): (
         "boundlogs entities extract fields file handlers machines objects scan search values vitals"
@@ -187,11 +188,11 @@ PLACES = {
     ("zactor.storage", "zactor.storage"): "disk durable_states journal length setbacks statefolder tar_reader",
     ("zactor.system", "zactor.system"): "buffer_pool processes sockets stacks",
     ("zactor.testing", "zactor.testing"): (
-        "faults held invariants probe s3 stage stateful_nodes story timers unasked unexplained"
+        "faults held invariants probe s3 stage stateful_nodes story timers trials unasked unexplained"
     ),
+    ("zactor.topology", "zactor.plugins"): "settings",
     ("zactor.topology", "zactor.topology"): (
-        "blanking build diagnostics environment facts graph loading model placement read resizes settings sharding"
-        " source trials"
+        "blanking build diagnostics environment facts graph loading model placement read resizes sharding source trials"
     ),
     ("zactor.tracing", "zactor.tracing"): "current",
     ("zactor.trials", "zactor.trials"): "causes chaos coverage recorded_sim story",
@@ -476,7 +477,7 @@ ALIASES = {
     ("zactor.statemachine", "zactor.replication.statemachine"): "Told=WatchAnswer",
     ("zactor.topology", "zactor.topology"): "interfaces=facts",
     ("zactor.topology.model", "zactor.topology.model"): "Node=NodeSpec",
-    ("zactor.topology.settings", "zactor.topology.settings"): "Problem=SettingProblem",
+    ("zactor.topology.settings", "zactor.plugins.settings"): "Problem=SettingProblem",
     ("zactor.topology.source", "zactor.topology.source"): "Tree=SourceTree",
     ("zactor.topology.trials", "zactor.topology.trials"): "Kind=FaultType",
     ("zactor.upgrades", "zactor.stateful.checks"): "rewriting=cli run_files runs_verdict stored_state",

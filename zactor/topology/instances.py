@@ -10,9 +10,9 @@ from zactor.errors import UserError
 from zactor.kernel.actors.life import Lifecycle
 from zactor.plugins import registry
 from zactor.plugins.apart import import_as_launched
+from zactor.plugins.settings import typed_settings
 from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process, Topology
-from zactor.topology.settings import typed_settings
 from zactor.topology.shared_modules import check_here
 from zactor.values import droppable_fields
 

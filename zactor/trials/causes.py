@@ -27,11 +27,12 @@ from zactor.debug.shown import TEXT_LENGTH_MAX, own_message, text_of
 from zactor.errors import AskTimeout, ConnectionLost, UserError
 from zactor.kernel.addresses import place_in
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, mails_of, sender_name
+from zactor.kernel.formats.machine_calls import machine_of
 from zactor.kernel.formats.wire import decode_frame, unbundled
 from zactor.kernel.scheduler import Kernel
 from zactor.message import SEQUENCE_BITS, Message, Opaque, encode, format_id
 from zactor.recording.handlers import Code, handlers_of
-from zactor.recording.machines import machine_of, shapes_of
+from zactor.recording.machines import shapes_of
 from zactor.recording.scan import RecordingFacts
 from zactor.sim import runner
 from zactor.sim.failure import FailurePlace

@@ -23,10 +23,10 @@ from zactor.launchers.changes import NodeChange, listing
 from zactor.plugins import kept_code, registry
 from zactor.plugins.apart import apart, import_as_launched, within
 from zactor.plugins.loaded_code import changed_files, checksum_of
+from zactor.plugins.settings import convert_settings
 from zactor.topology.instances import change_of, kinds_in, workflows_in
 from zactor.topology.model import GET_RESULT, Instance, Process, Topology
 from zactor.topology.placement import is_inline
-from zactor.topology.settings import convert_settings
 from zactor.tracing.variables import SETUP
 from zactor.upgrades.reported_files import changed_files_of, files_here
 

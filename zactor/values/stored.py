@@ -152,6 +152,11 @@ def dumps_for_readers(value: object) -> bytes:
     return writer.dumps(value)
 
 
+def packed_other(plain: Any) -> Any:
+    """Return the packed form of a part for which the `other` of `loads` gets this plain value."""
+    return _TAGS["other"], plain
+
+
 class ValueWriter:
     """Encodes values in the stored form, and collects in `classes` each class that the values name.
 
@@ -231,7 +236,7 @@ class ValueWriter:
         if classes.can_be_derived(value):
             more = self._packed_more(self._beside_fields(value))
             return _TAGS["object"], *self._name(kind), self._packed(classes.base_value(value)), more
-        return _TAGS["other"], self._other(value)
+        return packed_other(self._other(value))
 
     def _array(self, array: Any) -> Any:
         """Pack a numpy array or a tensor."""
@@ -240,7 +245,7 @@ class ValueWriter:
             return _TAGS["array"], as_map(array), array.flags.writeable and not self._is_sent
         if self._stays_tensor(array):
             return _TAGS["tensor"], as_map(array)
-        return _TAGS["other"], self._other(array)
+        return packed_other(self._other(array))
 
     def _stays_tensor(self, tensor: Any) -> bool:
         """Return whether a tensor is written as one. A single number is sent as a number, as one of numpy is."""

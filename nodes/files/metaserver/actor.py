@@ -92,6 +92,7 @@ class Metadata(RaftPeer):
     # `JoinChunks` and `JoinRanges` are left out, so that file servers may be upgraded last. Until then only joins fail.
     servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk] = link(overflow="drop", follow=True)
     machine: ClassVar[str] = "files.namespace"  # type: ignore[misc]  # a setting of a Raft peer, but fixed here
+    machine_settings: ClassVar[dict[str, Any]] = {}  # type: ignore[misc]
     takes_in_all: ClassVar[bool] = True
     chunk_size: ByteSize = CHUNK_SIZE_MAX
     copies: int = 2

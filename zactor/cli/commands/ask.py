@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
@@ -60,6 +60,10 @@ def ask(
     timeout: TimeoutOption = "5s",
     as_json: JsonOption = False,
     is_exact: ExactOption = False,
+    level: Annotated[
+        Literal["linearizable", "eventual"] | None,
+        typer.Option("--level", help="For a query of a machine: how fresh its answer must be."),
+    ] = None,
     flags: TopologyFlags = ONLY,
 ) -> None:
     """Ask a node and print its answer, or a line for each item of a stream.
@@ -73,7 +77,7 @@ def ask(
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> None:
-        asker = NodeAsker(client, node, timeout_s, is_exact=is_exact)
+        asker = NodeAsker(client, node, timeout_s, is_exact=is_exact, level=level)
         async with contextlib.aclosing(asker.answers(message, fields or [], body)) as batches:
             async for answers in batches:
                 await asyncio.to_thread(show_answers, answers, as_json)  # a full pipe must not stop the heartbeats

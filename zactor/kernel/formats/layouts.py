@@ -20,7 +20,7 @@ import functools
 import types
 import typing
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -31,7 +31,8 @@ from zactor.kernel.formats.type_tables import FieldEntry, TypeEntry, TypeTable
 from zactor.message import UNSIGNED, Message, is_repeated
 from zactor.system.checksum import crc32c
 from zactor.values.classes import is_shipped
-from zactor.values.codec import Pack, encode, encoded, extension, packer
+from zactor.values.codec import Pack, decoder, encode, encoded, extension, packer, read
+from zactor.values.reading import is_beyond_c
 from zactor.values.sent_changes import omitted_defaults
 from zactor.values.shapes import (
     Bulk,
@@ -350,6 +351,25 @@ def reading(kind: Any, layout: bytes) -> Reading:
         raise
     except Exception as problem:
         raise LayoutMismatch(f"the description of the message's fields is damaged: {problem}") from None
+
+
+def mapping_decoder(kind: Any, how: Reading | None) -> Callable[[Any], Any]:
+    """Return a function that decodes values of a type, and first maps those of another version as `how` says."""
+    decode = decoder(kind)
+    if how is None or (how.map is None and not how.problem):
+        return functools.partial(read, decode, kind)
+
+    def decode_mapped(body: Any) -> Any:
+        try:
+            return read(decode, kind, body if how.map is None else encoded(how.map(msgspec.msgpack.decode(body))))
+        except msgspec.ValidationError as problem:
+            if how.problem:
+                raise LayoutMismatch(f"{problem}. {how.problem}") from None
+            if is_beyond_c(problem):  # else `read` would try the body without its mapping
+                raise LayoutMismatch(str(problem)) from None
+            raise
+
+    return decode_mapped
 
 
 @functools.lru_cache(maxsize=4096)

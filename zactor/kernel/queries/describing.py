@@ -15,13 +15,14 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from zactor.actor import Actor, describe
+from zactor.actor import Actor
 from zactor.errors import ActorFailed, ActorStopped, Failure, Forbidden, Refused, UserError
 from zactor.kernel.cell import Cell, RemoteAsk
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.envelopes import enclosed
 from zactor.kernel.events import user_code
 from zactor.kernel.formats.layouts import Layout, layout_of
+from zactor.kernel.formats.machine_calls import encode_call, level_of, machine_of
 from zactor.kernel.formats.wire import Letter
 from zactor.kernel.queries.descriptions import (
     FieldArgument,
@@ -29,6 +30,7 @@ from zactor.kernel.queries.descriptions import (
     ShownAnswer,
     built,
     description_of,
+    messages_of,
     output_of,
     passes_on,
     shown,
@@ -55,9 +57,9 @@ class Describe(Message[KindDescription], wire="$describe"):
 
     node: str
 
-    def answered(self, kind: type[Actor]) -> KindDescription:
+    def answered(self, kind: type[Actor], machine: object = None) -> KindDescription:
         """Return the answer for a node of this kind."""
-        return description_of(kind)
+        return description_of(kind, machine)
 
 
 class Write(Message[Encoded], wire="$write"):
@@ -67,9 +69,11 @@ class Write(Message[Encoded], wire="$write"):
     message: str
     words: tuple[FieldArgument, ...]
 
-    def answered(self, kind: type[Actor]) -> Encoded:
+    def answered(self, kind: type[Actor], machine: object = None) -> Encoded:
         """Return the answer for a node of this kind. Raises `UserError`."""
-        message = built(_message(kind, self.message), self.words)
+        message = built(_message(kind, self.message, machine), self.words)
+        if level_of(type(message)) is not None:
+            return Encoded(encode_call(message), (), None)
         body, blobs = enclosed(message)
         return Encoded(body, blobs, layout_of(type(message)))
 
@@ -82,18 +86,18 @@ class Show(Message[ShownAnswer], wire="$show"):
     result: Encoded
     is_exact: bool = False
 
-    def answered(self, kind: type[Actor]) -> ShownAnswer:
+    def answered(self, kind: type[Actor], machine: object = None) -> ShownAnswer:
         """Return the answer for a node of this kind."""
         result = self.result
-        answer = _decoded(output_of(_message(kind, self.message)), result.body, result.blobs, result.layout)
+        answer = _decoded(output_of(_message(kind, self.message, machine)), result.body, result.blobs, result.layout)
         return shown(answer, is_exact=self.is_exact)
 
 
 Question = Describe | Write | Show
 
 
-def _message(kind: type[Actor], name: str) -> type[Message[object]]:
-    found = describe(kind).messages.get(name)
+def _message(kind: type[Actor], name: str, machine: object = None) -> type[Message[object]]:
+    found = messages_of(kind, machine).get(name)
     if found is None or found is Opaque:
         raise UserError(f"{kind.__name__} has no handler for {name!r}")
     return found
@@ -118,7 +122,7 @@ def _on_command(
         error = ActorStopped(f"there is no actor {query.node}")
     else:
         try:
-            value = query.answered(cell.kind)
+            value = query.answered(cell.kind, machine_of(cell.kind, cell.given))
         except UserError as problem:
             error = Refused(str(problem))
         except (Exception, SystemExit) as problem:  # a validator or a default of a user has failed

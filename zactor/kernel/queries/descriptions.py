@@ -13,6 +13,7 @@ import msgspec
 from zactor.actor import Actor, describe
 from zactor.errors import Failure, Refused, UserError
 from zactor.kernel.formats.layouts import Layout, layout_of
+from zactor.kernel.formats.machine_calls import level_of
 from zactor.message import Message, Opaque, is_stream, item_type
 from zactor.values import words
 from zactor.values.codec import encoded, packed
@@ -52,6 +53,8 @@ class MessageDescription(msgspec.Struct, frozen=True):
     layout: Layout
     is_stream: bool = False
     """Whether the handler yields. Then `answer` and `has_plain_answer` are about the items."""
+    level: str | None = None
+    """For the method of a machine: the level of a query, or "" for a command."""
 
     def listed(self) -> str:
         """Return the fields as text: `name: str, count: int = 1`."""
@@ -98,9 +101,15 @@ class ShownAnswer(msgspec.Struct, frozen=True):
     text: str | None
 
 
-def description_of(kind: type[Actor]) -> KindDescription:
-    """Describe the messages of a kind."""
-    handled = describe(kind).messages.items()
+def messages_of(kind: type[Actor], machine: Any = None) -> dict[str, type[Message[Any]]]:
+    """Return the messages of a kind by name, with the methods of the typed `machine` that a peer runs."""
+    calls = getattr(machine, "__zactor_calls__", {})
+    return describe(kind).messages | {name: handler.message for name, handler in calls.items()}
+
+
+def description_of(kind: type[Actor], machine: Any = None) -> KindDescription:
+    """Describe the messages of a kind, and those of its machine."""
+    handled = messages_of(kind, machine).items()
     messages = {
         name: msgspec.structs.replace(described(each), name=name) for name, each in handled if each is not Opaque
     }
@@ -127,6 +136,7 @@ def described(message: type[Message[Any]]) -> MessageDescription:
         is_idempotent=message.idempotent,
         layout=layout_of(message),
         is_stream=is_stream(message),
+        level=level_of(message),
     )
 
 

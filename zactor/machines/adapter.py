@@ -1,0 +1,198 @@
+"""`MachineAdapter` is the `StateMachine` that runs a typed `Machine`: it decodes calls, and encodes answers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from zactor.classes.handlers import Handler
+from zactor.errors import Refused, UserError
+from zactor.kernel.formats.layouts import LayoutMismatch
+from zactor.kernel.formats.machine_calls import (
+    decode_call,
+    decoder_for,
+    encode_answer,
+    encode_failure,
+    encode_refused_call,
+    level_of,
+)
+from zactor.machines import snapshots
+from zactor.machines.definitions import (
+    Definition,
+    decode_definition,
+    definition_of,
+    new_version,
+    put_in_force,
+    running_class,
+)
+from zactor.machines.digests import digest_of
+from zactor.machines.machine import Machine
+from zactor.message import UNDECODABLE, Message, encode
+from zactor.replication.messages import MachineFailed, Unavailable
+from zactor.replication.sessions import LEADER_SESSION
+from zactor.replication.statemachine import Adapter, Entry
+from zactor.values.changes import Migration, Shapes, are_current
+from zactor.values.stored import loads
+from zactor.values.text import did_you_mean
+
+
+class MachineAdapter(Adapter):
+    """Runs a machine of the class `kind`, whose `settings` are converted already. Raises `UserError`.
+
+    `machine` is the user's object. Its class is that of the definition `in_force`, which may be a base of `kind`. It
+    has no attributes before the first definition. `wanted` is the definition of this peer's code and settings.
+    """
+
+    kind: type[Machine]
+
+    def __init__(self, kind: type[Machine], settings: dict[str, Any]) -> None:
+        self.kind = kind
+        self.machine = kind.__new__(kind)
+        self.wanted = definition_of(kind, settings)
+        self.in_force: Definition | None = None
+        self._commands: dict[str, Handler] = {}
+        self._queries: dict[str, Handler] = {}
+        self._index = 0  # of the last command
+
+    # --- calls
+    def apply(self, entries: Sequence[Entry]) -> list[bytes]:
+        """Apply commands, and the definitions that the leader has proposed."""
+        machine = self.machine
+        answers = []
+        for entry in entries:
+            machine.entry = entry
+            self._index = entry.index
+            if entry.session == LEADER_SESSION:
+                self._define(decode_definition(entry.body))
+                answers.append(b"")
+            else:
+                answers.append(self._result(entry.body, self._commands))
+        del machine.entry
+        return answers
+
+    def query(self, body: bytes) -> bytes:
+        """Answer a query. Raises `Unavailable` before the first definition, so that the client asks again."""
+        if self.in_force is None:
+            raise self._unavailable()
+        return self._result(body, self._queries)
+
+    def _result(self, body: bytes, handlers: dict[str, Handler]) -> bytes:
+        try:
+            handler, message = self._read(body, handlers)
+            answer = handler.function(self.machine, message)
+        except Refused as refusal:
+            return encode_failure(self._index, refusal)
+        try:
+            return encode_answer(self._index, handler.message, answer)
+        except (TypeError, ValueError) as problem:  # the method has run to its end, so the state is whole
+            name = f"{self.kind.__name__}.{handler.message.__name__}"
+            return encode_failure(self._index, MachineFailed(f"{name} has run, but its answer is lost: {problem}"))
+
+    def _read(self, body: bytes, handlers: dict[str, Handler]) -> tuple[Handler, Message[Any]]:
+        """Decode a call of one of these methods. Raises `Refused`."""
+        try:
+            call = decode_call(body)
+        except UNDECODABLE:
+            raise Refused(f"{self.kind.__name__} is a typed machine; call it through a MachineClient") from None
+        handler = handlers.get(call.name)
+        try:
+            if handler is not None:
+                return handler, decoder_for(handler.message, call.layout)(call.fields)
+            if not call.name:
+                raise Refused(msgspec.msgpack.decode(call.fields, type=str))
+        except (*UNDECODABLE, LayoutMismatch) as problem:
+            raise Refused(f"{self.kind.__name__}.{call.name} cannot take these arguments: {problem}") from None
+        raise self._unknown(call.name, "command" if handlers is self._commands else "query", handlers)
+
+    def _unknown(self, name: str, sort: str, handlers: dict[str, Handler]) -> Refused:
+        """Return the refusal of a name. Old and new code give the same text, since a result is a part of the state."""
+        if self.in_force is None:
+            return self._unavailable()
+        hint = did_you_mean(name, handlers) or f" A new {sort} begins to work when all peers have its code."
+        return Refused(f"version {self.in_force.version} of the machine has no {sort} {name[:100]!r}.{hint}")
+
+    def _unavailable(self) -> Unavailable:
+        return Unavailable("the machine has not got its settings from the log yet")
+
+    def _screen_for_log(self, body: bytes) -> bytes:
+        """Return a command, or its refusal if it cannot be read."""
+        if self.in_force is not None:
+            try:
+                self._read(body, self._commands)
+            except Refused as refusal:
+                return encode_refused_call(str(refusal))
+        return body
+
+    def end_session(self, session: int) -> None:
+        """Tell the machine that a session has ended."""
+        if self.in_force is not None:
+            self.machine.end_session(session)
+
+    def events(self) -> list[Any]:
+        """Return no events, since a typed machine has no watches."""
+        return []
+
+    # --- definitions
+    def definition_marks(self) -> tuple[int, int]:
+        """Return the marks of the definition in force, which is 0 before the first, and of the wanted one."""
+        return 0 if self.in_force is None else self.in_force.mark, self.wanted.mark
+
+    def definition_entry(self) -> bytes:
+        """Return the command by which the leader puts its definition in force."""
+        return encode(self.wanted)
+
+    def _define(self, definition: Definition) -> None:
+        # A leader that has not yet applied an upgrade may propose an older definition behind it.
+        if self.in_force is None or self.in_force.version <= definition.version:
+            put_in_force(self.machine, self.kind, self.in_force, definition)
+            self._go_by(definition)
+
+    def _go_by(self, definition: Definition | None) -> None:
+        self.in_force = definition
+        calls = {} if definition is None else self.machine.__zactor_calls__
+        self._commands = {name: each for name, each in calls.items() if definition and name in definition.commands}
+        self._queries = {name: each for name, each in calls.items() if level_of(each.message)}
+
+    # --- the state
+    def snapshot(self) -> Iterator[bytes]:
+        """Yield the state in small parts."""
+        return snapshots.parts_of(vars(self.machine), self.in_force, self._index)
+
+    def restore(self, parts: Iterable[bytes]) -> None:
+        """Replace the state. Raises `UserError` if the code cannot act as the version that wrote the snapshot."""
+        slices, closing = snapshots.records_in(parts)
+        definition = closing.definition
+        attributes: dict[str, Any] = {}
+        running = self.kind
+        if definition is not None:
+            running_class(self.kind, definition)  # a missing version explains more than a missing class
+            try:
+                attributes = snapshots.attributes_in(slices, self._reader(closing.shapes, definition.version))
+            except ValueError as problem:
+                raise UserError(str(problem)) from None
+            running = running_class(self.kind, definition, attributes)
+        self.machine.__class__ = running
+        self.machine.__dict__ = attributes
+        self._index = closing.index
+        self._go_by(definition)
+
+    def _reader(self, shapes: Shapes, version: int) -> Any:
+        """Return the function that reads a stored value. Only a newer version may have other classes in the state."""
+        changed = [name for name, shape in shapes.items() if not are_current({name: shape})]
+        if not changed:
+            return loads
+        if self.kind.__zactor_version__ == version:
+            _, _, name = changed[0].partition(":")
+            what = f"the class {name} of the state has changed in version {version} of {self.kind.__name__}"
+            raise UserError(f"{what}: {new_version(self.kind, version)}")
+        return Migration(shapes, "", is_upgrade=False).read
+
+    def digest(self) -> int:
+        """Return a checksum of the whole state."""
+        return digest_of(vars(self.machine))
+
+    def digest_of(self, part: int) -> int:
+        """Return a checksum of one part of the state."""
+        return digest_of(vars(self.machine), part, self.DIGEST_PARTS)

@@ -1,0 +1,139 @@
+"""The definition of a typed machine: all that its peers must have in common, apart from the bodies of methods. Pure.
+
+The peers of a group get new code one after the other, and must still apply each entry alike. So no peer goes by its own
+code or its own topology. The definition that is *in force* is a part of the replicated state, and an entry of the log
+replaces it when all peers want the same new one. Code that cannot act as the definition in force is refused.
+
+This is the scheme of machine versions in RabbitMQ's Ra. The class of each version stands for Ra's module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+import msgspec
+
+from zactor.errors import UserError
+from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.machine_calls import level_of
+from zactor.machines.machine import Machine, class_of_version, description_of, first_attributes
+from zactor.message import encode
+from zactor.system.checksum import crc32c
+from zactor.values.comparing import same
+from zactor.values.stored import Unkeepable, dumps, loads
+
+
+class Definition(msgspec.Struct, frozen=True):
+    """A machine's `version`, the marks of each command's message and answer, and each attribute's first value.
+
+    `settings` names the attributes whose first values may be changed later. This is a stored format.
+    """
+
+    version: int
+    commands: dict[str, str]
+    attributes: dict[str, bytes]
+    settings: list[str]
+
+    @property
+    def mark(self) -> int:
+        """A number above 0 that is equal for equal definitions."""
+        return 1 + crc32c(encode(self))
+
+
+decode_definition = msgspec.msgpack.Decoder(Definition).decode
+
+
+def definition_of(kind: type[Machine], settings: dict[str, Any]) -> Definition:
+    """Return the definition that a peer with this class and these converted settings wants. Raises `UserError`."""
+    attributes = _encoded_attributes(kind, settings)
+    for name, again in _encoded_attributes(kind, settings).items():
+        if again != attributes.get(name):
+            raise UserError(f"{kind.__name__}.{name} begins with another value each time, so the peers would differ")
+    return Definition(kind.__zactor_version__, _commands_of(kind), attributes, sorted(description_of(kind).settings))
+
+
+def _encoded_attributes(kind: type[Machine], settings: dict[str, Any]) -> dict[str, bytes]:
+    try:
+        attributes = first_attributes(kind, settings)
+    except Exception as problem:
+        raise UserError(f"{kind.__name__}.__init__ raised {type(problem).__name__}: {problem}") from problem
+    encoded = {}
+    for name, value in sorted(attributes.items()):
+        try:
+            encoded[name] = dumps(value)
+        except Unkeepable as problem:
+            what, _, _ = str(problem).partition(": ")
+            fix = "use a plain type such as dict, or annotate a constant as ClassVar"
+            raise UserError(f"{kind.__name__}.{name} is a part of the state, but {what}: {fix}") from None
+    return encoded
+
+
+def _commands_of(kind: type[Machine]) -> dict[str, str]:
+    messages = {name: handler.message for name, handler in sorted(kind.__zactor_calls__.items())}
+    return {
+        name: layout_of(each).mark + layout_of(each.answer).mark
+        for name, each in messages.items()
+        if not level_of(each)
+    }
+
+
+def running_class(kind: type[Machine], definition: Definition, held: Collection[str] = ()) -> type[Machine]:
+    """Return the class that acts as a definition: `kind` or a base. Raises `UserError` if the code has no such class.
+
+    `held` names the attributes of a stored state.
+    """
+    version = definition.version
+    running = class_of_version(kind, version)
+    if running is None:
+        has = f"the group runs version {version}, and {kind.__name__} has version {kind.__zactor_version__}"
+        if kind.__zactor_version__ < version:
+            raise UserError(f"{has}. An upgrade cannot be undone: deploy the newer code, or restore a backup")
+        raise UserError(
+            f"{has}. Version {version} runs until all peers have the new code: {new_version(kind, version)}"
+        )
+    commands = _commands_of(running)
+    declared = first_attributes(running, _settings_in(definition)).keys()
+    changes = [
+        *(f"the command {name} is gone" for name in definition.commands if name not in commands),
+        *(
+            f"a type of {name} has changed"
+            for name, mark in definition.commands.items()
+            if commands.get(name, mark) != mark
+        ),
+        *(f"the attribute {name} is gone" for name in held if name in definition.attributes and name not in declared),
+        *(f"the attribute {name} is new" for name in declared if name not in definition.attributes),
+    ]
+    if changes:
+        raise UserError(f"{changes[0]} in version {version} of {kind.__name__}: {new_version(kind, version)}")
+    return running
+
+
+def new_version(kind: type[Machine], version: int) -> str:
+    """Return the way to change a machine whose group runs `version`."""
+    old = f"{kind.__name__}V{version}"
+    new = f"class {kind.__name__}({old}, version={max(version + 1, kind.__zactor_version__)})"
+    return f"keep that version as it was, under the name {old}, and write the change in `{new}`"
+
+
+def _settings_in(definition: Definition) -> dict[str, Any]:
+    return {name: loads(definition.attributes[name]) for name in definition.settings}
+
+
+def put_in_force(machine: Machine, kind: type[Machine], old: Definition | None, new: Definition) -> None:
+    """Give a machine the attributes, the settings and the class of a new definition. Raises as an `upgrade` does."""
+    running = running_class(kind, new)
+    state = vars(machine)
+    for name, content in new.attributes.items():
+        if old is None or name not in old.attributes:
+            state.setdefault(name, loads(content))
+        elif name in new.settings and name in state and same(state[name], loads(old.attributes[name])):
+            state[name] = loads(content)  # else the machine has changed the setting, which is state from then on
+    if old is not None:
+        for step in reversed(running.__mro__):
+            if vars(step).get("__zactor_version__", 0) > machine.__zactor_version__:
+                former_version = machine.__zactor_version__
+                machine.__class__ = step
+                if "upgrade" in vars(step):
+                    machine.upgrade(former_version)
+    machine.__class__ = running

@@ -1,0 +1,81 @@
+"""The entry by which a typed machine gets a new version or new settings: the leader proposes it when all peers want it.
+
+`zactor/machines/definitions.py` says what a definition is. Each peer names the one that it wants in its digest report.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import TYPE_CHECKING
+
+from zactor.errors import Failure
+
+from .comparing import Comparison
+from .service import Service
+from .statemachine import Adapter
+
+if TYPE_CHECKING:
+    from .member import Member
+    from .protocols import Core
+
+WARN_NS = 30 * 10**9
+"""The time after which a definition that is not in force is a warning. A deploy is usually over by then."""
+
+
+class Definer:
+    """Proposes the definitions of one member's machine. It does nothing for a machine of bytes.
+
+    `replicas` returns the other members that apply the log.
+    """
+
+    def __init__(
+        self,
+        member: Member[Core],
+        service: Service,
+        comparison: Comparison,
+        take_snapshot: Callable[[], None],
+        replicas: Callable[[], Collection[str]],
+    ) -> None:
+        self._member = member
+        self._service = service
+        self._comparison = comparison
+        self._take_snapshot = take_snapshot
+        self._replicas = replicas
+        self._machine = service.machine if isinstance(service.machine, Adapter) else None
+        self._in_force = 0  # at the last look
+        self._is_proposing = False
+        self._waiting_ns: int | None = None  # since when another definition is in force than the wanted one
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether this peer's version or settings are not in force yet."""
+        return self._machine is not None and len(set(self._machine.definition_marks())) > 1
+
+    def warnings(self) -> dict[str, str]:
+        """Return the early warning about a definition that has waited for long."""
+        if self._waiting_ns is None or self._member.now_ns() - self._waiting_ns < WARN_NS:
+            return {}
+        return {"upgrade_waits": "the machine's version or settings here take effect only when all peers run them"}
+
+    def look(self) -> None:
+        """Note a new definition, and at the leader propose one."""
+        if self._machine is None or self._service.sessions.guard.halt is not None:
+            return
+        in_force, wanted = self._machine.definition_marks()
+        if self._in_force and in_force != self._in_force:
+            self._member.log.info("machine_redefined", applied=self._service.applied)
+            self._take_snapshot()  # no restart then needs the class of the former version
+        self._in_force = in_force
+        if in_force == wanted:
+            self._waiting_ns = None
+            return
+        if self._waiting_ns is None:
+            self._waiting_ns = self._member.now_ns()
+        if self._member.is_serving and not self._is_proposing:
+            reports = self._comparison.others
+            if not in_force or all(node in reports and reports[node].definition == wanted for node in self._replicas()):
+                self._is_proposing = True
+                self._service.replica.propose(self._machine.definition_entry(), self._on_answer)
+
+    def _on_answer(self, _answer: bytes | Failure) -> None:
+        self._is_proposing = False
