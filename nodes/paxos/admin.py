@@ -11,7 +11,7 @@ from zactor.replication.admin import STATUS_S as STATUS_S
 from zactor.replication.client import RetryBudget
 from zactor.replication.messages import Unavailable
 
-from .messages import PaxosStatus, Reconfigure, Resign, Status
+from .messages import PaxosStatus, Reconfigure, Resign, Status, TakeSnapshotNow
 
 RESIGN_AGAIN_NS = 2 * 10**9
 """The time after which a leader that nobody has replaced is asked again."""
@@ -21,6 +21,7 @@ class PaxosAdmin(GroupAdmin[PaxosStatus]):
     """An operator's client for one Paxos group. While nobody leads, changes fail as for any other client."""
 
     status_query = Status()
+    snapshot_request = TakeSnapshotNow()
 
     async def resign(self) -> None:
         """Ask the leader to hand over. It goes on leading if no other proposer takes over."""

@@ -16,6 +16,7 @@ from zactor.cli.group_commands import (
     FromOption,
     LimitOption,
     PeersArgument,
+    SnapshotArgument,
     YesOption,
     connected,
     print_statuses,
@@ -23,6 +24,7 @@ from zactor.cli.group_commands import (
     repair_peer,
     report_troubles,
     spellings,
+    take_snapshots,
 )
 
 from .admin import PaxosAdmin, why_nobody_leads
@@ -126,6 +128,16 @@ def reconfigure(
         operator = await _admin(client, flags)
         await operator.find_leader()
         typer.echo(f"acceptors: {', '.join(await operator.reconfigure(acceptors))}")
+
+    _run(work, flags)
+
+
+@app.command()
+def snapshot(peer: SnapshotArgument, flags: PaxosFlags = ONLY) -> None:
+    """Make a peer write a snapshot now, and shorten its log."""
+
+    async def work(client: TopologyClient) -> None:
+        await take_snapshots(await _admin(client, flags), peer, client)
 
     _run(work, flags)
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any
 
 from zactor.errors import Failure, Refused
-from zactor.message import Ref
 from zactor.replication.admin import AWAY_S, GroupAdmin
 from zactor.replication.admin import CHANGE_S as CHANGE_S
 from zactor.replication.admin import STATUS_S as STATUS_S
@@ -17,13 +15,12 @@ from .members import NOT_NOW, Members
 from .messages import AddPeer, RaftStatus, RemovePeer, StandAlone, Status, TakeSnapshotNow, Transfer
 from .transfers import CANNOT_LEAD
 
-SNAPSHOT_S = 600.0
-
 
 class RaftAdmin(GroupAdmin[RaftStatus]):
     """An operator's client for one Raft group. While nobody leads, changes fail as for any other client."""
 
     status_query = Status()
+    snapshot_request = TakeSnapshotNow()
     recovery = StandAlone()
 
     async def transfer(self, to: str = "") -> str:
@@ -81,10 +78,6 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
     async def remove(self, node: str) -> Members:
         """Remove a node, as soon as no other change is in progress. Raises `Refused`."""
         return await self._in_turn(lambda: self._client.ask(RemovePeer(node=node), self._first, CHANGE_S))
-
-    async def snapshot(self, peer: Ref[Any]) -> int:
-        """Make a peer write a snapshot. Return the last index that the snapshot replaces."""
-        return await self._caller.ask(peer, TakeSnapshotNow(), SNAPSHOT_S)
 
 
 def why_nobody_leads(found: Sequence[tuple[str, RaftStatus | Failure]]) -> str:

@@ -15,6 +15,7 @@ from zactor.cli.group_commands import (
     FromOption,
     LimitOption,
     PeersArgument,
+    SnapshotArgument,
     YesOption,
     connected,
     print_statuses,
@@ -22,6 +23,7 @@ from zactor.cli.group_commands import (
     repair_peer,
     report_troubles,
     spellings,
+    take_snapshots,
 )
 from zactor.replication.identity import node_of
 
@@ -139,7 +141,7 @@ def transfer(
         else:
             typer.echo(f"{await operator.hand_over(to)} is to lead")
 
-    _run(work, flags)
+    _run(work, flags, to)
 
 
 @app.command()
@@ -151,7 +153,7 @@ def add(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
         await operator.find_leader()
         _print_members(await operator.add_in_turn(peer))
 
-    _run(work, flags)
+    _run(work, flags, peer)
 
 
 @app.command()
@@ -162,18 +164,13 @@ def remove(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
         await operator.find_leader()
         _print_members(await operator.remove(peer))
 
-    _run(work, flags)
+    _run(work, flags, peer)
 
 
 @app.command()
-def snapshot(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
+def snapshot(peer: SnapshotArgument, flags: RaftFlags = ONLY) -> None:
     """Make a peer write a snapshot now, and shorten its log."""
-
-    async def work(operator: RaftAdmin, client: AsyncClient) -> None:
-        await operator.check_answers(client.ref(peer))
-        typer.echo(f"{peer}: a snapshot up to index {await operator.snapshot(client.ref(peer))}")
-
-    _run(work, flags)
+    _run(lambda operator, client: take_snapshots(operator, peer, client), flags, peer)
 
 
 @app.command()
@@ -186,7 +183,7 @@ def repair(peer: PeerArgument, yes: YesOption = False, flags: RaftFlags = ONLY) 
     async def work(operator: RaftAdmin, _client: AsyncClient) -> int:
         return OK if await repair_peer(operator, peer, yes=yes) else FAILED
 
-    _run(work, flags._replace(node=flags.node or peer.partition("/")[0]))
+    _run(work, flags, peer)
 
 
 @app.command()
@@ -200,22 +197,26 @@ def recover(peer: PeerArgument, yes: YesOption = False, flags: RaftFlags = ONLY)
     async def work(operator: RaftAdmin, client: TopologyClient) -> int:
         return OK if await recover_peer(operator, peer, client, yes=yes) else FAILED
 
-    _run(work, flags)
+    _run(work, flags, peer)
 
 
 def _print_members(members: Members) -> None:
     typer.echo(f"voters: {', '.join(members.voters)}; learners: {', '.join(members.learners) or '-'}")
 
 
-def _run(work: Callable[[RaftAdmin, TopologyClient], Coroutine[object, object, int | None]], flags: RaftFlags) -> None:
-    """Join the topology, call `work` with the group, and exit with its code."""
+def _run(
+    work: Callable[[RaftAdmin, TopologyClient], Coroutine[object, object, int | None]], flags: RaftFlags, peer: str = ""
+) -> None:
+    """Join the topology, call `work` with the group of the flags or of `peer`, and exit with its code."""
     from zactor.cli.client import run  # not needed for help
 
     async def joined(client: TopologyClient) -> int | None:
         kinds = spellings(client.topology, KIND)
-        if flags.node is not None or not client.nodes(*kinds):
+        named = peer.partition("/")[0]  # a member that has left the topology names no group
+        node = flags.node or (named if named in client.topology.nodes else None)
+        if node is not None or not client.nodes(*kinds):
             kinds += OTHER_KINDS
-        peers = client.replicas("group", f"of kind {' or '.join(kinds)}", lambda each: each.kind in kinds, flags.node)
+        peers = client.replicas("group", f"of kind {' or '.join(kinds)}", lambda each: each.kind in kinds, node)
         return await work(await connected(RaftAdmin, client, peers), client)
 
     run(joined, flags.topology, flags.folder)

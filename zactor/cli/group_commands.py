@@ -48,6 +48,9 @@ FromOption = Annotated[
     int | None, typer.Option("--from", metavar="INDEX", min=1, help="Begin with the log entry at this index.")
 ]
 LimitOption = Annotated[int, typer.Option("--limit", metavar="N", min=1, help="Show at most N entries.")]
+SnapshotArgument = Annotated[
+    str, typer.Argument(metavar="PEER", help="A peer such as kv/0, or a node such as kv for all its peers.")
+]
 YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
 
 ENTRIES_SHOWN = 20
@@ -115,6 +118,15 @@ def report_troubles(
         because = "a peer whose state machine has halted cannot lead" if "halted" in machine_states else no_leader
         say(f"nobody leads: {because}")
     return is_led and not any(machine_states)
+
+
+async def take_snapshots(admin: GroupAdmin[Any], word: str, client: TopologyClient) -> None:
+    """Make the peer `word`, or each peer of the node `word`, write a snapshot, and report how far that goes."""
+    node = client.topology.nodes.get(word)
+    for name in [word] if node is None else node.instances():
+        peer = client.ref(name)
+        await admin.check_answers(peer)
+        typer.echo(f"{name}: a snapshot up to index {await admin.snapshot(peer)}")
 
 
 async def repair_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:

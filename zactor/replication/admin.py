@@ -16,6 +16,7 @@ from .resizing import Welcome
 
 STATUS_S = 1.0
 CHANGE_S = 5.0
+SNAPSHOT_S = 600.0
 AWAY_S = 3.0
 """Seconds after which a command gives up a peer that does not answer."""
 
@@ -49,12 +50,13 @@ def is_silence(answer: object) -> bool:
 class GroupAdmin(Generic[S]):
     """An operator of one group, whose peers report an `S`. A request fails after `give_up_s`, with the last error.
 
-    A subclass sets `status_query`, and `recovery` if its algorithm has a message of its own for that.
+    A subclass sets `status_query`, `snapshot_request`, and `recovery` if its algorithm has its own message for that.
 
     A peer has `status_s` to report. That time does not suffice to connect from far away, so connect first.
     """
 
     status_query: Message[S]
+    snapshot_request: Message[int]
     recovery: Message[Survived] = Recover()
 
     def __init__(
@@ -95,6 +97,10 @@ class GroupAdmin(Generic[S]):
             raise Unavailable(
                 f"{peer.name} does not answer, so nothing was done. Start that peer and try again. Cause: {error}"
             ) from error
+
+    async def snapshot(self, peer: Ref[Any]) -> int:
+        """Make a peer write a snapshot. Return the last index that the snapshot replaces."""
+        return await self._caller.ask(peer, self.snapshot_request, SNAPSHOT_S)
 
     async def stand_alone(self, survivor: Ref[Any]) -> Survived:
         """Let a peer go on without the others, which are gone for good. Raises `Refused`."""

@@ -20,10 +20,11 @@ from zactor.errors import ActorStopped, Failure, Refused
 from zactor.message import Message, Ref
 from zactor.replication.admin import AWAY_S
 from zactor.replication.messages import Survived, Unavailable
-from zactor.topology.model import Instance
+from zactor.topology.model import Instance, NodeSpec
 
 A, B, C = NODES = ("kv/0", "kv/1", "kv/2")
 THREE = Members(NODES)
+KV = NodeSpec("kv", cli.KIND, 3, {}, {}, None)
 DOWN = ActorStopped("it is down")
 
 
@@ -45,7 +46,7 @@ class ScriptedClient:
         self.kinds = {"kv": cli.KIND, "meta": cli.FILES}
         self.candidates: tuple[list[str], str | None] = ([], None)
         self.slept_s = 0.0
-        self.topology = SimpleNamespace(nodes={}, instances=[SimpleNamespace(name=C, links={})])
+        self.topology = SimpleNamespace(nodes={"kv": KV}, instances=[SimpleNamespace(name=C, links={})])
 
     def ask(self, target: Ref[Any], message: Message[Any], timeout_s: float = 5.0) -> Done:
         if isinstance(message, Status):
@@ -226,11 +227,12 @@ def test_the_log_is_listed_for_the_named_peers(call, monkeypatch, peers, listed)
     assert [list(query.peers) for query in queries] == [listed]
 
 
-def test_a_snapshot_is_asked_of_the_named_peer(client, call):
+@pytest.mark.parametrize(("word", "peers"), [(C, [C]), ("kv", NODES)])
+def test_a_snapshot_is_asked_of_the_named_peers_whose_name_also_chooses_the_group(client, call, word, peers):
     client.answers = [7]
 
-    assert call(cli.snapshot, C) == (0, [f"{C}: a snapshot up to index 7"], "")
-    assert client.asked == [(C, TakeSnapshotNow())]
+    assert call(cli.snapshot, word) == (0, [f"{each}: a snapshot up to index 7" for each in peers], "")
+    assert (client.asked, client.candidates[1]) == ([(each, TakeSnapshotNow()) for each in peers], "kv")
 
 
 @pytest.mark.parametrize("command", [cli.add, cli.snapshot, cli.recover])
@@ -243,7 +245,7 @@ def test_nothing_is_asked_for_a_peer_that_does_not_answer(client, command):
 
 @pytest.mark.parametrize(("is_confirmed", "code"), [(True, 0), (False, 1)])
 @pytest.mark.parametrize(
-    ("command", "node", "group"), [(cli.recover, None, None), (cli.repair, None, "kv"), (cli.repair, "x", "x")]
+    ("command", "node", "group"), [(cli.recover, None, "kv"), (cli.repair, None, "kv"), (cli.repair, "x", "x")]
 )
 def test_a_recovery_or_repair_that_is_not_confirmed_fails(
     client, call, monkeypatch, is_confirmed, code, command, node, group
