@@ -6,7 +6,7 @@ therefore serves clients only after it has applied all adopted slots (`_look_whe
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Generator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -57,7 +57,7 @@ class PaxosActions:
         if ready.chosen:
             if self._member.is_replica:
                 for each in ready.chosen:
-                    if each.value != NO_OP and decode_quorums(each.value) is None:
+                    if is_batch(each.value):
                         self._parts.log_service.apply(each.slot, each.ballot, each.value)
                 self._parts.log_service.has_applied(ready.chosen[-1].slot)
             self._parts.snapshotter.look()
@@ -82,6 +82,13 @@ class PaxosActions:
         """The last slot before the first gap, and the number of the promised ballot."""
         return self._paxos.slots.complete, self._paxos.slots.promised.number
 
+    def committed(self, first: int, last: int | None) -> Generator[bytes]:
+        """Yield the batches of the slots from `first` to `last`, or to the last chosen one; b"" for no batch."""
+        slots = self._paxos.slots
+        for slot in range(first, (slots.chosen if last is None else last) + 1):
+            value = slots.get(slot).value
+            yield value if is_batch(value) else b""
+
     def lags(self) -> dict[str, int]:
         """Return how far each peer of this leader is behind the last chosen slot, by node."""
         paxos = self._paxos
@@ -92,6 +99,11 @@ class PaxosActions:
     def can_commit_without(self, nodes: Container[str]) -> bool:
         """Return whether a quorum of phase 2 is left without these nodes."""
         return self._paxos.quorums.has_phase2(acceptors_without(self._member, nodes))
+
+
+def is_batch(value: bytes) -> bool:
+    """Return whether a value has commands for the state machine, unlike a no-op or a change of the acceptors."""
+    return value != NO_OP and decode_quorums(value) is None
 
 
 def acceptors_without(member: PaxosMember, nodes: Container[str]) -> list[str]:

@@ -18,7 +18,7 @@ from zactor.replication.member import ServingMember
 from zactor.replication.messages import Recover, Survived
 from zactor.replication.service import Service
 
-from .configs import decode_quorums
+from .actions import is_batch
 from .core import MultiPaxos
 from .member import PaxosMember, Said
 from .messages import NO_OP
@@ -72,7 +72,7 @@ class PaxosPeer(ServingMember[MultiPaxos], PaxosMember):
         slots = self.core.slots
         service = self._member_parts.log_service
         end = slots.range(self.applied_index + 1, slots.complete)  # it may never have been chosen
-        commands = [each.value for each in end if each.value != NO_OP and decode_quorums(each.value) is None]
+        commands = [each.value for each in end if is_batch(each.value)]
         self.core.choose_all(service.restored_log.body_of_recovery(commands) or NO_OP)
         self._member_parts.core_driver.go_on()
         while self._member_parts.snapshotter.is_active:

@@ -9,7 +9,7 @@ term (thesis 6.4; `apply`).
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Generator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -140,6 +140,12 @@ class RaftActions:
     def progress(self) -> tuple[int, int]:
         """The term and index of the last entry, by which logs are compared (paper 5.4.1)."""
         return self._raft.log.last_term, self._raft.log.last_index
+
+    def committed(self, first: int, last: int | None) -> Generator[bytes]:
+        """Yield the batches of the entries from `first` to `last`, or to the commit index; b"" for no batch."""
+        for index in range(first, (self._raft.commit_index if last is None else last) + 1):
+            entry = self._raft.log.entry(index)
+            yield entry.body if entry.kind is EntryType.COMMAND else b""
 
     def lags(self) -> dict[str, int]:
         """Return how far each follower of this leader is behind the commit index, by identity."""

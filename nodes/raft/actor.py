@@ -248,7 +248,9 @@ class RaftPeer(ServingMember[Raft]):
     def let_another_lead(self) -> None:
         """Transfer leadership to the best voter, if a majority has free space."""
         if self.can_commit_without(self._member_parts.disk_space.full_nodes):
-            self.core.transfer(self.best_voter(self._member_parts.roster.nodes))
+            self.core.transfer(
+                self.best_voter(self.regrouping.alive()) or self.best_voter(self._member_parts.roster.nodes)
+            )
 
     def index_question(self) -> ReadIndex:
         """Return the message by which a follower asks the leader for the commit index."""

@@ -363,18 +363,6 @@ def test_a_proposer_beside_separate_acceptors_is_repaired(stage, tmp_path):
 
 # --- no false alarms
 @both
-def test_peers_with_other_code_are_not_compared(group_of, kind):
-    group = group_of(kind, Tally)
-    group.do(b"1")
-    group.machine = type("Next", (Tally,), {"add": lambda self, body: Tally.add(self, int(body) * 100)})
-
-    group.restart(group.followers()[0])
-    group.stage.run(6.0)
-
-    assert (sorted(group.sums()), group.degraded()) == ([1, 1, 100], [])
-
-
-@both
 def test_an_unstable_digest_is_no_difference_and_no_failed_restore(group_of, kind):
     group = group_of(kind, type("Unstable", (Tally,), {"digest": lambda self: self.sum + id(self)}))
     group.do(b"1")

@@ -46,6 +46,7 @@ from zactor.replication.log_pages import (
 )
 from zactor.replication.snapshots import JOURNAL, READ_SIZE, SNAPSHOT, head_in, numbers
 from zactor.storage.journal import Journal, holds_record, origin_of, scan
+from zactor.topology.groups import linked_groups
 from zactor.topology.model import Instance
 from zactor.values.phrases import cut_after
 from zactor.values.text import did_you_mean
@@ -88,12 +89,7 @@ class PeerLog(NamedTuple):
 def group_of(instances: Sequence[Instance], kinds: Collection[str], node: str | None) -> list[str]:
     """Return the peers of the group that has `node`, or of the only group. Raises `UserError`."""
     peers = {each.name: each for each in instances if each.kind in kinds}
-    groups: list[set[str]] = []
-    for name, peer in peers.items():
-        linked = {name} | {each for names in peer.links.values() for each in names if each in peers}
-        touching = [group for group in groups if group & linked]
-        groups = [group for group in groups if not group & linked]
-        groups.append(linked.union(*touching))
+    groups = linked_groups(peers.values())
     nodes = sorted({peer.node for peer in peers.values()})
     if node is not None:
         groups = [group for group in groups if any(node in (name, peers[name].node) for name in group)]

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, NamedTuple, Self
 from zactor.errors import UserError
 from zactor.home.folders import command_name
 from zactor.launchers.changes import NodeChange
+from zactor.launchers.group_turns import GroupTurns
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.resizer import STOPPED, Resizer
-from zactor.launchers.rolling import Turns, balancers_of, drain_s, holding_back, not_restarted, sharded, to_empty
+from zactor.launchers.rolling import Turns, holding_back, not_restarted, sharded, to_empty
 from zactor.launchers.state.memory import Consent
 from zactor.launchers.state.plan import StatePlan, Wish
 from zactor.topology.model import Topology, node_name
@@ -103,16 +104,19 @@ class Changing:
                 )
                 return RequestOutcome(failed=stay | outcome.failed, late=outcome.late)
             step = await self._step(self._wanted, self._run.plan(self._wanted))  # `_bring_in` may have changed the run
-        outcome = await self._take_in_turns(step)
+        groups = GroupTurns(self._asking, self._run.topology, lambda: self._run.ready)
+        restarted = [change.node for change in step.changes if change.sign == "~"]
+        outcome = await self._take_in_turns(step, groups)
         self._note_leaving(self._going, are_leaving=False)
         for name in sharded(step.state.relocations, self._wanted):  # the instance's folder has stayed behind
             node = node_name(name)
             coming[node] = (*coming.get(node, ()), name)
         started = {node: [name for name in names if name not in outcome.failed] for node, names in coming.items()}
-        return outcome.and_then(await self._welcome(started))
+        outcome = outcome.and_then(await self._welcome(started))
+        return (await groups.await_peers([name for name in restarted if name not in outcome.failed])).and_then(outcome)
 
     def _turns(self, step: ChangeStep) -> Turns:
-        """Return the processes with shards or workers that a `ChangeStep` restarts one at a time, with their nodes."""
+        """Return the processes that a `ChangeStep` restarts one at a time, with their nodes."""
         if step.state.renames:
             return {}  # nodes that know each other by their names change together
         restarted = [change.node for change in self._run.plan(step.topology) if change.sign == "~"]
@@ -131,10 +135,10 @@ class Changing:
                 f"{because.partition(': ')[2]}"
             )
 
-    async def _take_in_turns(self, step: ChangeStep) -> RequestOutcome:
+    async def _take_in_turns(self, step: ChangeStep, groups: GroupTurns) -> RequestOutcome:
         """Apply the last `ChangeStep`: at once to most processes, then by a rolling restart to those of `_turns`."""
         run = self._run
-        turns = self._turns(step)
+        turns = await groups.ordered(self._turns(step))
         if not turns:
             return await run.take_step(step, self._timeout_s, self._going)
         changes = run.plan(step.topology)
@@ -148,18 +152,13 @@ class Changing:
         outcome = outcome.and_then(await run.await_starts(unproved, self._timeout_s))
         if causes := run.halts.judge(outcome.with_down_before(down), held, run.excused):
             return not_restarted(turns, outcome, causes[0])
-        for process in list(turns):
-            names = turns[process]
-            own = [change for change in changes if change.node in names]
+
+        async def take_turn(process: str) -> RequestOutcome:
+            own = [change for change in changes if change.node in turns[process]]
             between = holding_back(run.topology, step.topology, turns.keys() - {process})
-            balancers = balancers_of(run.topology, run.ready, names)
-            async with self._asking.drained(balancers, drain_s(process, run.topology)):
-                taken = await self._take_turn(names, between, own)
-            if taken.failed:
-                return outcome.and_then(run.halt(turns, taken))
-            outcome = outcome.and_then(taken)
-            del turns[process]  # the remaining processes are held back, or reported as not restarted
-        return outcome
+            return await self._take_turn(turns[process], between, own)
+
+        return outcome.and_then(await run.take_turns(turns, self._asking, groups, take_turn))
 
     async def _take_turn(self, names: list[str], topology: Topology, changes: list[NodeChange]) -> RequestOutcome:
         """Restart one process after it has handed its shards over. With too few copies, its shards first move away."""

@@ -17,7 +17,7 @@ from zactor.launchers.process_state import RequestOutcome
 from zactor.live.book import Book
 from zactor.live.world import LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
-from zactor.replication.resizing import ROUND_S, LetGo, MayGo, ResizeVerdict, StepAside, Welcome, decide
+from zactor.replication.resizing import ROUND_S, LetGo, MayGo, MayRestart, ResizeVerdict, StepAside, Welcome, decide
 from zactor.storage.durable_states import durable_states
 from zactor.topology.resizes import Resize
 
@@ -39,6 +39,17 @@ Replicas = Callable[[str], Mapping[str, str]]
 
 class _Asker(Actor):
     """The actor that is the sender when the launcher asks nodes about actors that come or go."""
+
+
+def refused_turn(name: str, verdict: ResizeVerdict) -> RequestOutcome:
+    """Return the failure of an instance that is not restarted, since its node cannot do without it."""
+    command = command_name()
+    hint = (
+        f"or accept a pause in service by running `{command} stop {name}` and then `{command} start {name}` (or "
+        f"`{command} up`)"
+    )
+    because = f"it was not restarted: {verdict.text.removeprefix(f'{name}: ')}, {hint}"
+    return RequestOutcome(failed={name: because}, late=verdict.word == "wait")
 
 
 class Resizer:
@@ -124,15 +135,9 @@ class Resizer:
     async def step_aside(self, names: Collection[str], *, only_asks: bool = False) -> RequestOutcome:
         """Have instances hand the shards that they lead to others before a restart. A silent one is not waited for."""
         for name in names:
-            verdict = await self.poll(name.partition("/")[0], StepAside(only_asks=only_asks), name)
+            verdict = await self.poll(name.partition("/")[0], StepAside(only_asks=only_asks), [name])
             if verdict.word in ("no", "wait"):
-                command = command_name()
-                hint = (
-                    f"or accept a pause in service by running `{command} stop {name}` and then `{command} start "
-                    f"{name}` (or `{command} up`)"
-                )
-                because = f"it was not restarted: {verdict.text.removeprefix(f'{name}: ')}, {hint}"
-                return RequestOutcome(failed={name: because}, late=verdict.word == "wait")
+                return refused_turn(name, verdict)
         return RequestOutcome()
 
     @contextlib.asynccontextmanager
@@ -183,27 +188,36 @@ class Resizer:
         self._unwilling.add(node)
         self._note(f"{listing(going)}: discarded, though {node} does not agree: {verdict.text}")
 
-    async def poll(self, node: str, message: Message[ResizeVerdict], only: str = "") -> ResizeVerdict:
-        """Ask a node's replicas, or `only` one, until they agree or refuse. A timeout gives `wait` or `pass`."""
+    async def poll(
+        self, node: str, message: Message[ResizeVerdict], only: Collection[str] = (), *, insists: bool = False
+    ) -> ResizeVerdict:
+        """Ask a node's replicas, or `only` those named, until they agree or refuse. A timeout gives `wait` or `pass`.
+
+        Named actors that pass are not asked again, unless the poll `insists`.
+        """
         loop = asyncio.get_running_loop()
         heard: set[str] = set()
         shown_s = moved_s = loop.time()
         while True:
-            replicas = {only: ""} if only else self._replicas(node)
+            replicas = dict.fromkeys(only, "") or self._replicas(node)
             if all(because == STOPPED for because in replicas.values()):
                 return ResizeVerdict("pass", f"{node} does not run; start it with: {command_name()} start {node}")
-            answers = await asyncio.gather(*(self._ask(name, because, message) for name, because in replicas.items()))
-            verdict = decide(dict(zip(replicas, answers, strict=True)))
+            verdict = decide(await self.ask_each(replicas, message))
             if verdict.word == "wait" and verdict.text not in heard:
                 heard.add(verdict.text)
                 moved_s = loop.time()
                 if verdict.text and moved_s - shown_s >= PROGRESS_S:
                     shown_s = moved_s
                     self._note(verdict.text)
-            is_final = verdict.word in ("yes", "no") or (only and verdict.word == "pass")
+            is_final = verdict.word in ("yes", "no") or (only and not insists and verdict.word == "pass")
             if is_final or loop.time() - moved_s >= self._patience_s:
                 return verdict
             await asyncio.sleep(ROUND_S)
+
+    async def ask_each(self, replicas: Mapping[str, str], message: Message[Any]) -> dict[str, ResizeVerdict]:
+        """Ask these actors once, and return their answers. One that has a reason for not being asked passes."""
+        answers = await asyncio.gather(*(self._ask(name, because, message) for name, because in replicas.items()))
+        return dict(zip(replicas, answers, strict=True))
 
     async def _ask(self, name: str, because: str, message: Message[ResizeVerdict]) -> ResizeVerdict:
         if because:
@@ -213,6 +227,8 @@ class Resizer:
         if wait.error is None:
             return answer if isinstance(answer, ResizeVerdict) else ResizeVerdict("no", f"it answers {answer!r}")
         if isinstance(wait.error, Unhandled):
+            if isinstance(message, MayRestart):  # a peer of the previous release, which only a restart can upgrade
+                return ResizeVerdict("yes")
             hint = f"if the node still runs old code, run: {command_name()} restart {name}"
             return ResizeVerdict("no", f"it has no handler for {type(message).__name__}; {hint}")
         return ResizeVerdict("no" if isinstance(wait.error, Refused) else "pass", str(wait.error))

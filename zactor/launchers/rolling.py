@@ -1,9 +1,10 @@
-"""Rolling restarts: the processes of a sharded node, and the workers of a pool, restart one at a time.
+"""Rolling restarts: the processes of a sharded node, of a pool's workers and of a group's peers restart one at a time.
 
-This module only computes the turns; `Run` and `Changing` carry them out. A process first hands over the shards that it
+This module only computes the turns; `Run.take_turns` carries them out. A process first hands over the shards that it
 leads, and waits until the other processes can do without it (`zactor.replication.resizing.StepAside`). Balancers drain
-a worker first. A process that does not run has nothing to hand over, and does not wait for a turn. Such a process
-starts first, and `halts.py` decides whether its failure keeps the others from their turns.
+a worker first, and `group_turns.py` asks the peers. A process that does not run has nothing to hand over, and does not
+wait for a turn. Such a process starts first, and `halts.py` decides whether its failure keeps the others from their
+turns.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Collection, Iterable, Mapping
 from msgspec.structs import replace
 
 from zactor.launchers.process_state import RequestOutcome
+from zactor.topology.groups import rolling_peers
 from zactor.topology.model import Topology
 from zactor.topology.resizes import placed
 
@@ -33,6 +35,8 @@ def turns_of(
     for process, instance in after.values():
         homes.setdefault(instance.node, set()).add(process.name)
     balancers = balancers_of(running, ready, names)
+    # The workers of a pool and the peers of a group have others that serve meanwhile.
+    replaceable = (rolling_peers(running) & rolling_peers(wanted)).union(*balancers.values())
     turns: Turns = {}
     for name in names:
         if name not in before or name not in after or name not in ready:
@@ -41,8 +45,7 @@ def turns_of(
         new, coming = after[name]
         is_alike = old.name == new.name and set(old.instance_names) == set(new.instance_names)
         is_shard = instance.sharding and coming.sharding and len(homes[coming.node]) > 1
-        is_worker = old.host == new.host and any(name in workers for workers in balancers.values())
-        if is_alike and (is_shard or is_worker):
+        if is_alike and (is_shard or (old.host == new.host and name in replaceable)):
             host = running.hosts.get(old.host)
             if old.host not in away and wanted.hosts.get(old.host, host) == host:
                 turns[old.name] = [each for each in old.instance_names if each in names]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 
 import msgspec
 
@@ -19,6 +19,7 @@ from zactor.home.folders import Home, command_name
 from zactor.launchers.backup.hold import ON_HOLD, note_hold
 from zactor.launchers.changes import NodeChange, check_hosts, check_moves, differences, renumbered
 from zactor.launchers.changing import ChangeStep, Changing
+from zactor.launchers.group_turns import GroupTurns
 from zactor.launchers.halts import Halts
 from zactor.launchers.local import Engine
 from zactor.launchers.process_state import LaunchedProcess, RequestOutcome
@@ -136,7 +137,7 @@ class Run(Processes):
         renewed: Collection[Process] = (),
         code: str | None = None,
     ) -> RequestOutcome:
-        """Stop nodes in order, and start them again. Processes with shards or workers restart one at a time.
+        """Stop nodes in order, and start them again. Processes with shards, workers or peers restart one at a time.
 
         Each process gets the kept `code` only in its turn, so that after a failure the others still have the old code.
         """
@@ -151,13 +152,23 @@ class Run(Processes):
     async def _restart_in_turns(
         self, names: Collection[str], because: str, timeout_s: float, deadline_s: float, code: str | None = None
     ) -> RequestOutcome:
-        turns = self.turns(names, self._topology)
-        held = {name for turn in turns.values() for name in turn}
-        down = self.down
-        outcome = await self._restart([name for name in names if name not in held], because, deadline_s, code)
-        if causes := self.halts.judge(outcome.with_down_before(down), held, self.excused):
-            return not_restarted(turns, outcome, causes[0])
-        return outcome.and_then(await self._take_turns(turns, because, timeout_s, code)) if turns else outcome
+        async def take_turn(process: str) -> RequestOutcome:
+            outcome = await resizer.step_aside(sharded(turns[process], self._topology))
+            if outcome.failed:
+                return outcome
+            return await self._restart(turns.pop(process), because, _deadline_s(timeout_s), code)
+
+        async with Resizer(lambda: self.book, note=self.note, patience_s=timeout_s) as resizer:
+            groups = GroupTurns(resizer, self._topology, lambda: self.ready)
+            turns = await groups.ordered(self.turns(names, self._topology))
+            held = {name for turn in turns.values() for name in turn}
+            together = [name for name in names if name not in held]
+            down = self.down
+            outcome = await self._restart(together, because, deadline_s, code)
+            if causes := self.halts.judge(outcome.with_down_before(down), held, self.excused):
+                return not_restarted(turns, outcome, causes[0])
+            outcome = outcome.and_then(await self.take_turns(turns, resizer, groups, take_turn))
+            return (await groups.await_peers(together)).and_then(outcome)
 
     def turns(self, names: Collection[str], wanted: Topology) -> Turns:
         """Return the processes of these nodes that restart into `wanted` one at a time, each with its nodes."""
@@ -195,25 +206,26 @@ class Run(Processes):
         coming = [name for name in names if name not in stopped.failed]
         return stopped.and_then(await self._start(coming, deadline_s, code))
 
-    async def _take_turns(self, turns: Turns, because: str, timeout_s: float, code: str | None) -> RequestOutcome:
+    async def take_turns(
+        self, turns: Turns, resizer: Resizer, groups: GroupTurns, take_turn: Callable[[str], Awaitable[RequestOutcome]]
+    ) -> RequestOutcome:
+        """Restart one process after the other by `take_turn`, and remove each from `turns`. Stop at a failure."""
         taken = RequestOutcome()
-        async with Resizer(lambda: self.book, note=self.note, patience_s=timeout_s) as resizer:
-            for process in list(turns):
-                outcome = await resizer.step_aside(sharded(turns[process], self._topology))
-                if not outcome.failed:
-                    balancers = balancers_of(self._topology, self.ready, turns[process])
-                    async with resizer.drained(balancers, drain_s(process, self._topology)):
-                        outcome = await self._restart(turns.pop(process), because, _deadline_s(timeout_s), code)
-                if outcome.failed:
-                    return taken.and_then(self.halt(turns, outcome))
-                taken = taken.and_then(outcome)
+        for process, names in list(turns.items()):
+            outcome = await groups.release(names)
+            if not outcome.failed:
+                balancers = balancers_of(self._topology, self.ready, names)
+                async with resizer.drained(balancers, drain_s(process, self._topology)):
+                    outcome = await take_turn(process)
+            if not outcome.failed:
+                turns.pop(process, None)
+                outcome = outcome.and_then(await groups.await_peers(names, insists=True))
+            if outcome.failed:
+                waiting = [name for turn in turns.values() for name in turn]
+                self.halts.note(self.down & outcome.failed.keys(), [*outcome.failed, *waiting])
+                return taken.and_then(not_restarted(turns, outcome, next(iter(outcome.failed))))
+            taken = taken.and_then(outcome)
         return taken
-
-    def halt(self, turns: Turns, outcome: RequestOutcome) -> RequestOutcome:
-        """End a rolling restart at a turn that has failed. Return its outcome, with the `turns` that are left."""
-        waiting = [name for turn in turns.values() for name in turn]
-        self.halts.note(self.down & outcome.failed.keys(), [*outcome.failed, *waiting])
-        return not_restarted(turns, outcome, next(iter(outcome.failed)))
 
     async def use_code(self, codes: Mapping[str, str], timeout_s: float) -> RequestOutcome:
         """Give processes other kept code without a restart, when all earlier operations have ended."""

@@ -51,6 +51,12 @@ class Definer:
         """Whether this peer's version or settings are not in force yet."""
         return self._machine is not None and len(set(self._machine.definition_marks())) > 1
 
+    @property
+    def is_due(self) -> bool:
+        """Whether this peer's definition is not in force yet, and no peer is known to want another one."""
+        wanted = self._comparison.own.definition
+        return self.is_waiting and all(each.definition == wanted for each in self._comparison.others.values())
+
     def warnings(self) -> dict[str, str]:
         """Return the early warning about a definition that has waited for long."""
         if self._waiting_ns is None or self._member.now_ns() - self._waiting_ns < WARN_NS:

@@ -62,7 +62,7 @@ REPEAT_LOOKS = 8
 class Digests:
     """Takes, exchanges and judges the digests of one member.
 
-    `too_slow` says why no more digests are taken.
+    `code` is the mark of the machine's code, or 0 without a machine. `too_slow` says why no more digests are taken.
     `untold` has the peers whose next heartbeat or reply should carry the reports. Others only read these fields, and
     pass the reports of peers to `comparison.hear`.
 
@@ -101,7 +101,7 @@ class Digests:
         self.untold: set[str] = set()
         _, wanted = machine.definition_marks() if isinstance(machine, Adapter) else (0, 0)
         self.comparison = Comparison(member.own_name, 0 if code is None else self._recorded(code.mark), wanted)
-        self._code = self.comparison.own.code
+        self.code = self.comparison.own.code
         if self._is_on:
             self._time_empty_machine()
             self._guard.check_restores_by(self._check_restored)
@@ -143,7 +143,7 @@ class Digests:
         mark = None if digest is None or is_stable else fingerprint(self._guard.machine)
         digest, mark = self._recorded((digest, mark))
         self._cost_ns = clock.raw_ns() - began_ns
-        return None if digest is None else Seal(self._code, digest, mark)
+        return None if digest is None else Seal(self.code, digest, mark)
 
     def _note_time(self, took_ns: int, *, is_sure: bool = False) -> None:
         timeout_ns = self._member.election_timeout
@@ -223,6 +223,14 @@ class Digests:
         comparison = self.comparison
         leads = self._member.core.leadership is not None
         return (comparison.own, *comparison.others.values()) if leads else (comparison.own,)
+
+    def nodes_by_code(self) -> dict[int, list[str]]:
+        """At the leader: return the peers by the marks of their code, as far as they have reported one."""
+        found: dict[int, list[str]] = {}
+        for report in sorted(self._reports(), key=lambda each: each.node):
+            if report.code:
+                found.setdefault(report.code, []).append(report.node)
+        return found
 
     def with_reports(self, heartbeat: Message[None], node: str) -> Message[None]:
         """Return a heartbeat, or a reply to one, with the reports for an `untold` peer."""

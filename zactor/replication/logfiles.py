@@ -393,6 +393,14 @@ class LogFiles(Generic[H]):
         self.snapshot_number = number
         await self._remove_older()
 
+    async def read_stored(self) -> tuple[H | None, list[bytes]]:
+        """Return the header and the parts of the newest snapshot, or None and no parts. Raises `Corrupt`."""
+        if not self.snapshot_number:
+            return None, []
+        file = f"{SNAPSHOT}{self.snapshot_number}"
+        snapshot = await read_snapshot(self._disk, file)
+        return self._decoded(type(self).decode_head, snapshot.head, file), list(snapshot.hand_over())
+
     async def give_up_snapshot(self) -> None:
         """Remove the file of an unfinished snapshot. No data is lost, since the journals are still there."""
         await self._disk.remove(UNFINISHED)

@@ -34,10 +34,12 @@ from .fingerprints import MachineCode
 from .health import GroupHealth
 from .identity_file import IdentityFile
 from .laggards import Laggards
+from .lending import StateLender
 from .lineage_guard import LineageGuard
 from .logfiles import LogFiles
 from .peering import Peering
 from .protocols import Core, CoreActions
+from .restarting import RestartReadiness
 from .roster import Roster
 from .saving import Saving
 from .service import Service
@@ -72,12 +74,14 @@ class MemberParts:
     laggards: Laggards  # knows which peers stay behind
     snapshotter: Snapshots[Any]  # takes, sends and installs snapshots
     definer: Definer  # puts a new version or new settings of a typed machine in force
+    state_lender: StateLender  # gives the state to the check of new code
     core_driver: CoreDriver  # takes the actions of the core at the end of each turn
 
     # These belong to one log, and need the founding or the core.
     lineage_guard: LineageGuard  # keeps out the peers of a replaced group
     group_health: GroupHealth  # tells operators what is wrong
     peering: Peering  # admits and sends the mail of peers
+    restart_readiness: RestartReadiness  # says whether a restart of the group may go on
     actions: CoreActions[Any]  # saves and applies, as Raft or Paxos demands
 
     def __init__(self, member: Member[Core]) -> None:
@@ -119,6 +123,7 @@ class MemberParts:
         )
         self.definer = Definer(member, service, self.digests.comparison, self.snapshotter.rewrite, self._replicas)
         service.snapshot_by(self.snapshotter.rewrite)
+        self.state_lender = StateLender(member, service, files, self.snapshotter)
         self.core_driver = CoreDriver(member, service, self.snapshotter, self.disk_space, self.core_timer)
         member.saving = Saving(member, files, member.send_to, self.core_driver.go_on)
 
@@ -134,6 +139,18 @@ class MemberParts:
             member, founding, roster, guard, self.core_timer, self.machine_health, self.laggards, self.lags
         )
         self.peering = Peering(member, founding, roster, guard, self.log_service.reads, self.snapshotter, self.digests)
+        self.restart_readiness = RestartReadiness(
+            member,
+            founding,
+            roster,
+            self.core_timer,
+            self.log_service,
+            self.digests,
+            self.definer,
+            self.log_files,
+            self.machine_health,
+            self.group_health,
+        )
         self.core_timer.use_log(self.log_service, self.snapshotter, founding)
         founding.use_log(self.log_files, guard, self.log_service)
 

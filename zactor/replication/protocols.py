@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Generator, Iterable
 from typing import Protocol, TypeVar
 
 from .doubts import ElectionDoubt
@@ -98,6 +98,9 @@ class CoreActions(Protocol[R_contra]):
     @property
     def progress(self) -> tuple[int, ...]:
         """How far the log has come."""
+
+    def committed(self, first: int, last: int | None) -> Generator[bytes]:
+        """Yield the batches of the entries from `first` to `last`, or to the last committed one; b"" for no batch."""
 
     def lags(self) -> dict[str, int]:
         """Return how many committed entries each peer of this leader lacks."""

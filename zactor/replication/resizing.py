@@ -83,6 +83,29 @@ class StepAside(Message[ResizeVerdict], wire="zactor.StepAside", idempotent=True
     only_asks: bool = False
 
 
+class PeerStanding(ResizeVerdict, frozen=True):
+    """The verdict of a member of a Raft or Paxos group, with the facts by which a restart is planned.
+
+    A member `is_unfit` if its state machine has halted or differs. It `is_leaderless` if it has no leader, and no
+    election explains that. `code` is the mark of its machine's code, and `log_size` has the bytes since its snapshot.
+    """
+
+    leads: bool = False
+    is_leaderless: bool = False
+    is_unfit: bool = False
+    code: int = 0
+    log_size: int = 0
+
+
+class MayRestart(Message[PeerStanding], wire="zactor.MayRestart", idempotent=True):
+    """Asks a member of a group whether it is well and has caught up. Ask again while the answer is `wait`.
+
+    The leader also says whether the group can do without the members `going`. If it is one of them, it hands over.
+    """
+
+    going: tuple[str, ...] = ()
+
+
 def decide(answers: Mapping[str, ResizeVerdict]) -> ResizeVerdict:
     """Combine one round of answers, by the names of the actors. One that did not answer counts as `pass`.
 

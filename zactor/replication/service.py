@@ -29,6 +29,7 @@ from .reads import NEVER_NS, Reads
 from .replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
 from .restore_faults import NO_FAILURE, SIMULATED, drawn_failure, failing_after
 from .restoring import RestoredLog
+from .results import EntryResults
 from .session_records import SKIPPED, encode_founding, encode_recovery, encode_skip
 from .sessions import Sessions
 
@@ -72,6 +73,7 @@ class Service:
         self.applied = 0
         self.applied_index = 0
         self.time_ns = 0
+        self.results = EntryResults()
         self._on_period: Callable[[int, int], int] = lambda _index, _time_ns: NEVER_NS
         self._period_ns = NEVER_NS  # the log's time at which the next period begins
         self.is_serving = False
@@ -129,6 +131,7 @@ class Service:
         self.applied = applied
         self.applied_index = index
         self.time_ns = time_ns
+        self.results = EntryResults(index + 1)
         self._clock = LogClock(time_ns)
         self._note_progress(index)
         self._guard.events()  # the events of loading are no news
@@ -152,6 +155,7 @@ class Service:
         self.applied = head.applied
         self.applied_index = head.index
         self.time_ns = head.time_ns
+        self.results = EntryResults(head.index + 1)
         self._clock.heard(head.time_ns, self._actor.now_ns())
         self._note_progress(head.index)
         self._guard.events()  # the events of loading are no news
@@ -323,6 +327,7 @@ class Service:
             self.replica.refuse(changes or (), Deposed(f"{self._actor.own_name}: {self.bug_log.trouble}"))
             return
         self.applied = following - 1
+        self.results.add(index, answers)
         if self.is_before_jump or self.sessions.jumped_for != jumped_for:
             self._note_progress(index, batch.records)
         if changes is not None:

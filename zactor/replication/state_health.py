@@ -47,6 +47,7 @@ class MachineHealth:
         self._files = files
         self._difference: Difference | None = None  # as last logged
         self._recalled: Difference | None = None
+        self._of_results: Difference | None = None  # no digest clears this; a restart applies the entry again
 
     def recall(self, difference: Difference | None) -> None:
         """Take a stored verdict, which holds until a comparison gives another."""
@@ -59,6 +60,16 @@ class MachineHealth:
         """Whether no comparison has found the difference again since the start."""
         return self._difference is self._recalled
 
+    @property
+    def may_pass(self) -> bool:
+        """Whether the only trouble is a stored verdict, which the next comparison may clear."""
+        return self.is_recalled and self._guard.halt is None
+
+    def on_other_result(self, index: int, leader: str) -> None:
+        """Distrust the state, since the leader runs other code, and has answered the entry `index` differently."""
+        self._of_results = self._of_results or Difference(index, index, (leader,), is_tie=False)
+        self._take_verdict()
+
     def look(self, now_ns: int) -> None:
         """Twice a second: compare the state with that of the peers, and log a change of the verdict."""
         self._digests.look(now_ns)
@@ -66,7 +77,7 @@ class MachineHealth:
 
     def _take_verdict(self) -> None:
         log = self._member.log
-        difference = self._digests.comparison.difference
+        difference = self._of_results or self._digests.comparison.difference
         if difference is not None and self._difference is None:
             log.error(
                 "state_differs",
@@ -102,6 +113,11 @@ class MachineHealth:
 
     def _describe(self, difference: Difference) -> str:
         others = ", ".join(difference.others)
+        if difference is self._of_results:
+            return (
+                f"its code answers entry {difference.first_index} differently than the code of {others}; give it the "
+                "code of that peer, as by: zactor up --back"
+            )
         tie = " (no state has a majority)" if difference.is_tie else ""
         entries = f"between entries {difference.first_index} and {difference.last_index}"
         command = f"zactor {self._files.writer.lower()} repair {self._member.own_name}"
@@ -116,4 +132,7 @@ class MachineHealth:
             found["machine_failed"] = "; ".join(map(str, self._guard.bugs.values()))
         if self._digests.too_slow:
             found["digest_too_slow"] = self._digests.too_slow
+        if self._member.is_serving and len(codes := self._digests.nodes_by_code()) > 1:
+            each = (f"{code:014x}"[:6] + f" in {', '.join(nodes)}" for code, nodes in codes.items())
+            found["code_differs"] = f"the peers run different code: {'; '.join(each)}"
         return found

@@ -156,9 +156,9 @@ PLACES = {
     ),
     ("zactor.replication", "zactor.replication"): (
         "batches bootstrap client comparing coretimer doubts driver election_log fingerprints followed health"
-        " identity inflight laggards lineage lineage_guard log_comparison log_pages logfiles machine_guard member"
-        " membership messages peering reads regrouping replica resizing restoring saving session_records sessions"
-        " snapshot_transfer snapshots statemachine"
+        " identity inflight laggards lending lineage lineage_guard log_comparison log_pages logfiles machine_guard"
+        " member membership messages peering reads regrouping replica resizing restarting restoring results saving"
+        " session_records sessions snapshot_transfer snapshots statemachine"
     ),
     ("zactor.sansio", "zactor.sansio"): "effects shell",
     ("zactor.servers", "zactor.servers"): "replies stateful_routes",
@@ -196,7 +196,7 @@ PLACES = {
     ),
     ("zactor.tracing", "zactor.tracing"): "current",
     ("zactor.trials", "zactor.trials"): "causes chaos coverage recorded_sim story",
-    ("zactor.upgrades", "zactor.upgrades"): "code_check deploy_steps new_code state_checks",
+    ("zactor.upgrades", "zactor.upgrades"): "code_check deploy_steps machine_check new_code state_checks",
     ("zactor.values", "zactor.values"): (
         "array_pieces changes classes converting event_names fields members models plain renames secret sent_changes"
         " shapes stored type_descriptions"

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from zactor.launchers.changes import NodeChange
 from zactor.topology.facts import ANY_MESSAGE, KindInterface
+from zactor.topology.groups import rolling_peers
 from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology, node_name
 
 Interfaces = Mapping[str, KindInterface]
@@ -235,6 +236,7 @@ def rolling_nodes(topology: Topology, names: Collection[str]) -> set[str]:
                 homes.setdefault(instance.node, set()).add(process.name)
     chosen = set(map(node_name, names))
     rolling = {node for node, processes in homes.items() if len(processes) > 1}
+    rolling.update(map(node_name, rolling_peers(topology)))
     for node in topology.nodes.values():
         if node.only_drains and node.name not in chosen:  # a balancer that goes on
             rolling |= node.linked_nodes

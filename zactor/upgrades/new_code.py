@@ -18,6 +18,7 @@ from zactor.clients.node_states import report_of, states
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure, UserError
 from zactor.home.folders import Home, command_name
+from zactor.kernel.formats.machine_calls import machine_of
 from zactor.kernel.formats.reports import CodeReport
 from zactor.launchers.changes import NodeChange, listing
 from zactor.plugins import kept_code, registry
@@ -174,8 +175,9 @@ def import_code(topology: Topology, names: Collection[str]) -> dict[str, type[Ac
     kinds = kinds_in(topology.processes, names)
     for process, instance in _one_of_each_node(topology, kinds):
         load = getattr(kinds[instance.name], "_import_code", None)
-        if load is not None:
-            with within(process.environment):
+        with within(process.environment):
+            machine_of(kinds[instance.name], instance.settings)
+            if load is not None:
                 load(instance.settings)
     return kinds
 

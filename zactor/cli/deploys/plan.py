@@ -22,6 +22,7 @@ from zactor.launchers.changes import NodeChange, chosen, is_named, listing
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.topology.facts import KindInterface
+from zactor.topology.groups import groups_of
 from zactor.topology.model import Topology, node_name
 from zactor.upgrades import code_check
 from zactor.upgrades.code_check import NewCode
@@ -84,6 +85,7 @@ class PlannedChange:
         _refuse([*self._removed_modules(), *self._broken_modules()])
         self._check_messages()
         self._check_state()
+        self._check_machines()
         if self.part.is_whole:
             self.wanted.check_unchanged()
 
@@ -172,6 +174,21 @@ class PlannedChange:
                     may_erase=self.may_erase,
                     command=wanted.command if self.part is DEPLOY else command.words,
                 )
+
+    def _check_machines(self) -> None:
+        """Try the code of the state machines on the states of their groups, unless these states are given up."""
+        wanted = self.wanted.topology
+        peers = {name for group in groups_of(wanted) for name in group if name in self.loading}
+        names = [name for name in peers if not is_named(wanted, node_name(name), self.consent.discard)]
+        if not names:
+            return
+        from zactor.upgrades.machine_check import check_machines  # slow to import
+
+        home = self.command.home
+        for topology in self.wanted.by_code(names):
+            own = sorted(topology.homes().keys() & names)
+            for line in check_machines(home, self.running, topology, own, self.survey.stopped, self.command.timeout_s):
+                say(line)
 
     def _answering(self, names: set[str]) -> set[str]:
         """Return the instances that must show their state, since all processes of their node answer."""

@@ -63,8 +63,11 @@ None opens a session or enters a log. A session would let a reader end the sessi
 _ABOUT_SHARDS = {WhoLeads.wire, f"{BUILT_IN}CountShard"}
 """Questions that an erasure and a query ask, too."""
 
-FOR_OPERATORS = {"zactor.RecoverShards", "zactor.StepAside"}
-"""Other messages that only commands may send, since they change the shards of a node."""
+FOR_OPERATORS = {
+    *(f"zactor.{name}" for name in ("RecoverShards", "StepAside", "MayRestart")),
+    *(f"replication.{name}" for name in ("LendState", "ReadLoan", "ReadResults")),
+}
+"""Other messages that no such client may send, since they move shards or leaders, or read a whole state."""
 
 NAMES_MAX = 4096
 """The size of the cache of `covers`."""
