@@ -382,6 +382,10 @@ def _classes_in(annotation: Any) -> tuple[Any, ...]:
 
 def _messages_in(kind: Any) -> list[Any]:
     """Return the messages that users send to the class of an actor. Any other class stands for itself."""
+    if hasattr(kind, "__zactor_calls__"):
+        raise TypeError(
+            f"{kind.__name__} is a machine: declare its link as `Replicated`, and give that to a MachineClient"
+        )
     if not hasattr(kind, "__zactor_handler_names__"):
         return [kind]
     return [message for message in kind._handlers if not message.wire.startswith("zactor.")]

@@ -14,6 +14,7 @@ from tests.bench.harness import Bench
 from tests.bench.idle import rows as idle
 from tests.bench.kernel import rows as kernel
 from tests.bench.logs import rows as logs
+from tests.bench.machines import rows as machines
 from tests.bench.paxos import rows as paxos
 from tests.bench.pool import rows as pool
 from tests.bench.ptp import rows as ptp
@@ -46,6 +47,7 @@ BENCHES = {
     "idle": NamedBench(idle.BENCH, 4.5, 1),
     "kernel": NamedBench(kernel.BENCH, 11, 1.5),
     "logs": NamedBench(logs.BENCH, 2, 1),
+    "machines": NamedBench(machines.BENCH, 4, 0.5),
     "paxos": NamedBench(paxos.BENCH, 21, 2),
     "pool": NamedBench(pool.BENCH, 7, 1),
     "ptp": NamedBench(ptp.BENCH, 5, 1.5),

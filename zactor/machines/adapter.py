@@ -12,11 +12,11 @@ from zactor.errors import Refused, UserError
 from zactor.kernel.formats.layouts import LayoutMismatch
 from zactor.kernel.formats.machine_calls import (
     decode_call,
-    decoder_for,
     encode_answer,
     encode_failure,
     encode_refused_call,
     level_of,
+    message_in,
 )
 from zactor.machines import snapshots
 from zactor.machines.definitions import (
@@ -49,11 +49,12 @@ class MachineAdapter(Adapter):
 
     def __init__(self, kind: type[Machine], settings: dict[str, Any]) -> None:
         self.kind = kind
-        self.machine = kind.__new__(kind)
+        self.machine = object.__new__(kind)
         self.wanted = definition_of(kind, settings)
         self.in_force: Definition | None = None
         self._commands: dict[str, Handler] = {}
         self._queries: dict[str, Handler] = {}
+        self._redefined: list[int] = []
         self._index = 0  # of the last command
 
     # --- calls
@@ -79,6 +80,7 @@ class MachineAdapter(Adapter):
         return self._result(body, self._queries)
 
     def _result(self, body: bytes, handlers: dict[str, Handler]) -> bytes:
+        """Run a call. Old and new code must give the same bytes, so no text names the class of the machine."""
         try:
             handler, message = self._read(body, handlers)
             answer = handler.function(self.machine, message)
@@ -87,7 +89,7 @@ class MachineAdapter(Adapter):
         try:
             return encode_answer(self._index, handler.message, answer)
         except (TypeError, ValueError) as problem:  # the method has run to its end, so the state is whole
-            name = f"{self.kind.__name__}.{handler.message.__name__}"
+            name = handler.message.__name__
             return encode_failure(self._index, MachineFailed(f"{name} has run, but its answer is lost: {problem}"))
 
     def _read(self, body: bytes, handlers: dict[str, Handler]) -> tuple[Handler, Message[Any]]:
@@ -95,19 +97,19 @@ class MachineAdapter(Adapter):
         try:
             call = decode_call(body)
         except UNDECODABLE:
-            raise Refused(f"{self.kind.__name__} is a typed machine; call it through a MachineClient") from None
+            raise Refused("this machine is typed; call it through a MachineClient") from None
         handler = handlers.get(call.name)
         try:
             if handler is not None:
-                return handler, decoder_for(handler.message, call.layout)(call.fields)
+                return handler, message_in(call, handler.message)
             if not call.name:
                 raise Refused(msgspec.msgpack.decode(call.fields, type=str))
         except (*UNDECODABLE, LayoutMismatch) as problem:
-            raise Refused(f"{self.kind.__name__}.{call.name} cannot take these arguments: {problem}") from None
+            raise Refused(f"{call.name} cannot take these arguments: {problem}") from None
         raise self._unknown(call.name, "command" if handlers is self._commands else "query", handlers)
 
     def _unknown(self, name: str, sort: str, handlers: dict[str, Handler]) -> Refused:
-        """Return the refusal of a name. Old and new code give the same text, since a result is a part of the state."""
+        """Return the refusal of a name that the definition in force lacks."""
         if self.in_force is None:
             return self._unavailable()
         hint = did_you_mean(name, handlers) or f" A new {sort} begins to work when all peers have its code."
@@ -131,8 +133,9 @@ class MachineAdapter(Adapter):
             self.machine.end_session(session)
 
     def events(self) -> list[Any]:
-        """Return no events, since a typed machine has no watches."""
-        return []
+        """Return the version of each definition that has replaced another one since the last call."""
+        events, self._redefined = self._redefined, []
+        return events
 
     # --- definitions
     def definition_marks(self) -> tuple[int, int]:
@@ -144,10 +147,13 @@ class MachineAdapter(Adapter):
         return encode(self.wanted)
 
     def _define(self, definition: Definition) -> None:
-        # A leader that has not yet applied an upgrade may propose an older definition behind it.
-        if self.in_force is None or self.in_force.version <= definition.version:
-            put_in_force(self.machine, self.kind, self.in_force, definition)
-            self._go_by(definition)
+        old = self.in_force
+        if old is not None and (old == definition or old.version > definition.version):
+            return  # a leader that has not yet applied a definition may have proposed another behind it
+        put_in_force(self.machine, self.kind, old, definition)
+        self._go_by(definition)
+        if old is not None:
+            self._redefined.append(definition.version)
 
     def _go_by(self, definition: Definition | None) -> None:
         self.in_force = definition

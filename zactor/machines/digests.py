@@ -80,11 +80,11 @@ class _DigestWalk:
 
 def _plain(value: Any) -> Any:
     """Return what stands for a value of a type that msgpack lacks."""
-    return _plainer_of(value.__class__)(value)  # type: ignore[arg-type]
+    return _plainer_of(value.__class__)(value)
 
 
 @functools.cache
-def _plainer_of(kind: type) -> Callable[[Any], Any]:
+def _plainer_of(kind: Any) -> Callable[[Any], Any]:
     if issubclass(kind, set | frozenset):
         return _unordered
     if issubclass(kind, msgspec.Struct):

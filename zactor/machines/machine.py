@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import typing
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, ParamSpec, Self, TypeVar, overload
 
 import msgspec
 
@@ -83,6 +83,17 @@ class Machine:
         cls._description = read_description(cls)  # type: ignore[arg-type]
         _check_declarations(cls)
 
+    def __new__(cls, *_arguments: object, **_named: object) -> Self:
+        """Give the object its own copy of each default. So a test can make a machine, and call its methods directly."""
+        machine = super().__new__(cls)
+        about = description_of(cls)
+        defaults = {name: value for owner in classes_of(cls) for name, value in _plain_attributes(owner).items()}
+        for name, setting in about.settings.items():
+            if setting.default is not msgspec.UNSET:
+                defaults[name] = with_durations(setting.default, setting.type)
+        vars(machine).update(copied(defaults, shares_handles=True))
+        return machine
+
     def upgrade(self, version: int) -> None:
         """Convert the state of the base class, which has this `version`. New attributes already have their defaults.
 
@@ -131,15 +142,8 @@ def class_of_version(kind: type[Machine], version: int) -> type[Machine] | None:
 
 def first_attributes(kind: type[Machine], settings: dict[str, Any]) -> dict[str, Any]:
     """Return the attributes with which a machine of this class begins. `settings` are converted already."""
-    about = description_of(kind)
     machine = kind.__new__(kind)
-    attributes = {name: value for owner in classes_of(kind) for name, value in _plain_attributes(owner).items()}
-    attributes |= {name: setting.default for name, setting in about.settings.items()} | settings
-    for name, value in attributes.items():
-        if name in about.durations:
-            attributes[name] = with_durations(value, about.settings[name].type)
-    given = {name: value for name, value in attributes.items() if value is not msgspec.UNSET}
-    vars(machine).update(copied(given, shares_handles=True))
+    vars(machine).update(copied(settings, shares_handles=True))
     machine.__init__()  # type: ignore[misc]
     return vars(machine)
 

@@ -33,18 +33,16 @@ class Definer:
         member: Member[Core],
         service: Service,
         comparison: Comparison,
-        take_snapshot: Callable[[], None],
         replicas: Callable[[], Collection[str]],
     ) -> None:
         self._member = member
         self._service = service
         self._comparison = comparison
-        self._take_snapshot = take_snapshot
         self._replicas = replicas
         self._machine = service.machine if isinstance(service.machine, Adapter) else None
-        self._in_force = 0  # at the last look
         self._is_proposing = False
         self._waiting_ns: int | None = None  # since when another definition is in force than the wanted one
+        self._is_late = False
 
     @property
     def is_waiting(self) -> bool:
@@ -59,25 +57,21 @@ class Definer:
 
     def warnings(self) -> dict[str, str]:
         """Return the early warning about a definition that has waited for long."""
-        if self._waiting_ns is None or self._member.now_ns() - self._waiting_ns < WARN_NS:
+        if not (self._is_late and self.is_waiting):
             return {}
         return {"upgrade_waits": "the machine's version or settings here take effect only when all peers run them"}
 
     def look(self) -> None:
-        """Note a new definition, and at the leader propose one."""
-        if self._machine is None or self._service.sessions.guard.halt is not None:
-            return
-        in_force, wanted = self._machine.definition_marks()
-        if self._in_force and in_force != self._in_force:
-            self._member.log.info("machine_redefined", applied=self._service.applied)
-            self._take_snapshot()  # no restart then needs the class of the former version
-        self._in_force = in_force
-        if in_force == wanted:
+        """At the leader, propose this peer's definition if it is the first one, or if all replicas want it."""
+        if self._machine is None or not self.is_waiting:
             self._waiting_ns = None
             return
+        now_ns = self._member.now_ns()
         if self._waiting_ns is None:
-            self._waiting_ns = self._member.now_ns()
+            self._waiting_ns = now_ns
+        self._is_late = now_ns - self._waiting_ns >= WARN_NS
         if self._member.is_serving and not self._is_proposing:
+            in_force, wanted = self._machine.definition_marks()
             reports = self._comparison.others
             if not in_force or all(node in reports and reports[node].definition == wanted for node in self._replicas()):
                 self._is_proposing = True

@@ -121,7 +121,7 @@ class MemberParts:
         self.snapshotter = self.snapshotter_class(
             member, cell, files, self._cutting, self.roster, self.digests, self.laggards
         )
-        self.definer = Definer(member, service, self.digests.comparison, self.snapshotter.rewrite, self._replicas)
+        self.definer = Definer(member, service, self.digests.comparison, self._replicas)
         service.snapshot_by(self.snapshotter.rewrite)
         self.state_lender = StateLender(member, service, files, self.snapshotter)
         self.core_driver = CoreDriver(member, service, self.snapshotter, self.disk_space, self.core_timer)

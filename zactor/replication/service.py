@@ -15,7 +15,7 @@ from inspect import getattr_static
 from typing import TYPE_CHECKING, ClassVar
 
 from zactor.errors import Corrupt, Failure
-from zactor.replication.statemachine import StateMachine, Timed
+from zactor.replication.statemachine import Adapter, StateMachine, Timed
 
 from .batches import Proposed, decode_batch, encode_batch
 from .bug_log import MachineBugLog
@@ -341,6 +341,10 @@ class Service:
         while self._rewinds and self.applied >= self.floor:
             self._rewinds.pop().reply(None)
         events = self._guard.events()
+        if events and isinstance(self.machine, Adapter):  # its only event is a new definition
+            self._actor.log.info("machine_redefined", version=events[-1], index=index)
+            assert self._take_snapshot is not None, "the member is set up before it applies an entry"
+            self._take_snapshot()  # no restart then needs the class of the former version
         self.reads.on_events(events)
         self.reads.on_applied()
         self._actor.on_events(events)

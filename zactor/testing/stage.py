@@ -30,12 +30,13 @@ from zactor.errors import DiskFailed, Failure, Refused
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.caller import give_witness, watch_received_failures, watch_unasked_failures
 from zactor.kernel.cell import Cell
+from zactor.kernel.formats.machine_calls import level_of
 from zactor.kernel.formats.work import ActorWork
 from zactor.kernel.queries.work import work_of
 from zactor.kernel.scheduler import Kernel
 from zactor.live.collector import uncollected
 from zactor.message import Keyed, Message, Ref, Stream
-from zactor.plugins.registry import did_you_mean, find
+from zactor.plugins.registry import MachineName, did_you_mean, find
 from zactor.sim.effects import EffectGuard, effects_refused
 from zactor.sim.escapes import SimulationEscape, StandIns
 from zactor.sim.heap import SECOND_NS
@@ -374,6 +375,8 @@ class Stage(RunCalls):
             Failure: The request has failed, for example with `Refused`, `ActorFailed` or `AskTimeout`.
         """
         __tracebackhide__ = True
+        if level_of(message.__class__) is not None:  # the method of a machine goes to its group
+            return self._as_client().ask(node, message, timeout_s, idempotency_key=idempotency_key)
         return self._outside.start_ask(node, message, timeout_s, retry=retry, idempotency_key=idempotency_key).result()
 
     @also_named(target="node")
@@ -974,6 +977,8 @@ def stage_settings(kind: type[Actor], given: dict[str, Any]) -> dict[str, Any]:
     settings = describe(kind).settings
     converted = dict(given)
     for name, value in given.items():
+        if isinstance(value, type) and settings[name].type == MachineName:  # a peer stores the name of its machine
+            converted[name] = f"{value.__module__}:{value.__qualname__}"
         if value is None or not _is_written(value):
             continue
         try:

@@ -92,6 +92,8 @@ class Reading(NamedTuple):
     blobs: tuple[int | None, ...]
     problem: str = ""
     """The likely cause, if the decoder refuses a value."""
+    left_out: frozenset[str] = frozenset()
+    """The fields that only the writer has."""
 
 
 class Layout(NamedTuple):
@@ -164,6 +166,8 @@ def signed(kind: type[Message[object]], wire: str = "") -> str:
     """Return a message's wire name, or the other name `wire`, with the mark. Also set `kind.signed`."""
     if not hasattr(kind, "signed"):
         raise TypeError(f"a {kind.__name__} is no message; make one by a call, as in Reset() or Counter.reset()")
+    if hasattr(kind, "__zactor_level__"):
+        raise TypeError(f"{kind.__qualname__} is a method of a machine, which no actor handles; ask a MachineClient")
     # `kind.signed` opens the fast path of a message, on which nothing is packed.
     if kind.signed is UNSIGNED and packer(kind) is None:
         kind.signed = kind.wire + layout_of(kind).mark
@@ -346,7 +350,8 @@ def reading(kind: Any, layout: bytes) -> Reading:
         match = VersionMatch(theirs, ours)
         if match.refusal:
             raise LayoutMismatch(match.refusal)
-        return Reading(match.mapper, _blobs(theirs, ours), ". ".join(list(dict.fromkeys(match.problems))[:3]))
+        problem = ". ".join(list(dict.fromkeys(match.problems))[:3])
+        return Reading(match.mapper, _blobs(theirs, ours), problem, frozenset(match.left_out))
     except LayoutMismatch:
         raise
     except Exception as problem:

@@ -15,20 +15,24 @@ from typing import Any
 import msgspec
 
 from zactor.errors import Failure
-from zactor.kernel.formats.layouts import answer_layout, layout_of, mapping_decoder, reading
+from zactor.kernel.formats.layouts import LayoutMismatch, answer_layout, layout_of, mapping_decoder, reading
 from zactor.message import Message
+from zactor.values.classes import constant_defaults_of
 from zactor.values.codec import encode, encoded, packed
+from zactor.values.comparing import same
 
 
 class MachineCall(msgspec.Struct, frozen=True, array_like=True):
     """A command or a query: the `name` of the method, the `layout` of its message, and the message's `fields`.
 
+    `at_default` names the fields that have their defaults. Only those may be unknown to the method that runs.
     Without a name, this stands in the log for a call that the leader has refused, and `fields` has the reason.
     """
 
     name: str
     layout: bytes
     fields: msgspec.Raw
+    at_default: tuple[str, ...] = ()
 
 
 class MachineResult(msgspec.Struct, frozen=True, array_like=True):
@@ -62,7 +66,24 @@ def level_of(kind: type) -> Any:
 def encode_call(message: Message[Any]) -> bytes:
     """Encode the message of a machine's method. Raises TypeError for a value that cannot be sent."""
     kind = message.__class__
-    return encoded((kind.__name__, layout_of(kind).text, packed(message, kind)))
+    defaults = _defaults_of(kind)
+    at_default = [name for name in defaults if same(getattr(message, name), defaults[name])] if defaults else ()
+    return encoded((kind.__name__, layout_of(kind).text, packed(message, kind), at_default))
+
+
+_defaults_of = functools.lru_cache(maxsize=4096)(constant_defaults_of)
+
+
+def message_in(call: MachineCall, kind: Any) -> Any:
+    """Decode a call as a message of this class. Raises `LayoutMismatch`, and one of `UNDECODABLE`.
+
+    An actor ignores a field that its class lacks. But a command may reach the old version after its client's deploy.
+    """
+    if call.layout != layout_of(kind).text:
+        unused = {f"{call.name}.{name}" for name in call.at_default}
+        if unknown := reading(kind, call.layout).left_out - unused:
+            raise LayoutMismatch(f"the version that runs has no {min(unknown)}")
+    return decoder_for(kind, call.layout)(call.fields)
 
 
 def encode_refused_call(because: str) -> bytes:

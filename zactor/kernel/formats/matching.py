@@ -76,6 +76,7 @@ class VersionMatch:
         self.problems: list[str] = []  # each reason for which the reader may refuse a value
         self.refusal = ""  # a reason for which the reader refuses all values
         self.field_refusal = ""  # the same, if it is about the names of fields
+        self.left_out: set[str] = set()  # each field that only the writer has, as in `Order.note`
         self.renamed_members: list[str] = []  # each member whose value has got a new name, without an alias
         mapper = self._plan(0, 0, _Place("the value"))
         for key in self._postponed:  # the list grows during the loop
@@ -205,6 +206,8 @@ class VersionMatch:
         is_basic = theirs.name in self._writer.basic_classes and ours.name in self._reader.basic_classes
         is_strict = is_basic and not place.is_lenient
         sources = field_sources(theirs, ours, may_go_by_place=not is_strict)
+        gone = (each for index, each in enumerate(theirs.fields) if index not in sources.values())
+        self.left_out.update(f"{theirs.name}.{each.name}" for each in gone)
         of_fields = _field_problem(theirs, ours, sources)
         because = of_fields
         if is_strict or place.is_key or self._writer.is_basic:

@@ -1,0 +1,1 @@
+"""`bin/bench machines`. `rows.py` has its cases."""

@@ -1,0 +1,182 @@
+"""The class of a machine is read like that of an actor, and what a machine cannot have is refused at once."""
+
+import re
+import time
+from typing import ClassVar
+
+import pytest
+
+from tests.machines.stores import Driven, StoreV1, StoreV2
+from zactor import Actor, Duration, Machine, Message, Ref, Refused, Secret, Table, UserError, method, on, query
+from zactor.actor import describe
+from zactor.kernel.formats.machine_calls import decode_result, encode_call, failure_in
+from zactor.plugins.machines import new_machine, wrong_machine
+from zactor.replication.messages import MachineFailed, Unavailable
+
+
+class Ping(Message[None]):
+    pass
+
+
+NAMES = {each.__name__: each for each in (Machine, Ping, Ref, Secret, StoreV1, method, on, query)}
+
+
+@pytest.mark.parametrize(
+    ("line", "body", "error"),
+    [
+        ("Machine", "@method\n async def add(self) -> None: ...", "is async"),
+        ("Machine", "@on\n def ping(self, message: Ping) -> None: ...", "has @on"),
+        ("Machine", "@query\n def read(self): ...", "has no return type"),
+        ("Machine", "@query(level='fresh')\n def read(self) -> int: ...", "the levels are linearizable"),
+        ("Machine", "add: int = 0\n @method\n def add(self) -> None: ...", "a setting or a link has that name"),
+        ("Machine", "@method\n def upgrade(self) -> None: ...", "has `upgrade`, which would never run"),
+        ("Machine", "@method\n def end_session(self) -> None: ...", "zactor already uses that name"),
+        ("Machine", "other: Ref[Ping]", "a machine sends nothing"),
+        ("Machine", "password: Secret", "its settings are written into the log"),
+        ("Machine", "entry = 0", "declares `entry`"),
+        ("Machine", "version = 2\n def upgrade(self, version): ...", "write version=2 in its `class` line"),
+        ("Machine", "async def end_session(self, session): ...", "would never run"),
+        ("Machine, durable=True", "pass", "durable"),
+        ("StoreV1, version=1", "pass", "at least 2"),
+        ("StoreV1, version='2'", "pass", "expected a whole number"),
+        ("StoreV1", "@method\n def append(self, key: int) -> None: ...", "needs the same signature"),
+    ],
+)
+def test_a_wrong_class_is_refused_when_it_is_defined(line, body, error):
+    with pytest.raises(TypeError, match=re.escape(error)):
+        exec(f"class Mine({line}):\n {body}", dict(NAMES))
+
+
+@pytest.mark.parametrize(
+    ("body", "error"),
+    [
+        ({"pattern": re.compile("a")}, "Mine.pattern is a part of the state"),
+        ({"rows": Table()}, "Mine.rows is a part of the state"),
+        ({"__init__": lambda self: setattr(self, "at", time.perf_counter_ns())}, "Mine.at begins with another value"),
+        ({"__init__": lambda self: 1 / 0}, "Mine.__init__ raised ZeroDivisionError"),
+    ],
+)
+def test_a_state_that_peers_cannot_share_is_refused_before_the_start(body, error):
+    with pytest.raises(UserError, match=error):
+        new_machine(type("Mine", (StoreV1,), body), {})
+
+
+@pytest.mark.parametrize(
+    ("machine", "settings", "error"),
+    [
+        ("StoreV1", {"size_mux": 1}, "size_mux: StoreV1 has no setting 'size_mux'. Did you mean 'size_max'?"),
+        ("StoreV1", {"size_max": "many"}, "size_max: expected int, found 'many'"),
+        ("kv.store", {"size_max": 1}, "only a subclass of Machine has settings"),
+    ],
+)
+def test_the_check_of_a_topology_names_a_wrong_setting(machine, settings, error):
+    name = machine if "." in machine else f"{__file__.rpartition('/')[0]}/stores.py:{machine}"
+
+    [(setting, text)] = wrong_machine({"machine": name, "machine_settings": settings})
+
+    assert setting == "machine_settings"
+    assert error in text
+
+
+class Leases(Machine):
+    length: Duration
+    PATTERN: ClassVar = re.compile("[a-z]+")
+
+    def __init__(self):
+        self.holders: dict[str, tuple[int, int]] = {}
+
+    @method
+    def take(self, name: str) -> int:
+        self.holders[name] = self.entry.session, self.entry.time_ns + self.length
+        return self.entry.index
+
+    @method
+    def nonsense(self) -> int:
+        self.holders["changed"] = 0, 0
+        return lambda: None
+
+    def end_session(self, session: int) -> None:
+        self.holders = {name: each for name, each in self.holders.items() if each[0] != session}
+
+
+def test_a_command_has_its_entry_and_settings_are_written_as_in_a_topology():
+    peer = Driven(Leases, length="2us")
+
+    assert peer.ask(Leases.take("door")) == peer.index
+    assert vars(peer.machine) == {"length": 2_000, "holders": {"door": (7, 7_000)}}
+    assert not hasattr(peer.machine, "entry")
+
+    peer.adapter.end_session(7)
+    assert peer.machine.holders == {}
+
+
+def test_an_answer_that_cannot_be_sent_fails_only_its_caller():
+    peer = Driven(Leases, length="1s")
+
+    with pytest.raises(MachineFailed, match="nonsense has run, but its answer is lost"):
+        peer.ask(Leases.nonsense())
+    assert "changed" in peer.machine.holders
+
+
+def test_a_test_can_call_the_methods_of_machines_that_share_nothing():
+    one, other = StoreV1(), StoreV1()
+
+    one.append("a", "1")
+
+    assert (one.get("a"), other.get("a"), StoreV1.values) == ("1", None, {})
+
+
+def test_none_removes_a_command_of_the_base():
+    class Closed(StoreV2, version=3):
+        drop = None
+
+    peer = Driven(Closed)
+
+    assert "drop" not in vars(peer.machine)
+    with pytest.raises(Refused, match="has no command 'drop'"):
+        peer.ask(StoreV2.drop("a"))
+
+
+@pytest.mark.parametrize(
+    ("body", "error"),
+    [
+        (b"", "call it through a MachineClient"),
+        (b"5", "call it through a MachineClient"),
+        (encode_call(StoreV1.append("a", 5)), "cannot take these arguments"),
+        (encode_call(StoreV2.append("a", "b", 2)), "cannot take these arguments"),
+        (encode_call(StoreV1.get("a")), "has no command 'get'"),
+        (b"\x93\xa6append\xc4\x01\xc1\x90", "cannot take these arguments"),
+        (b"\x93\xa0\xc4\x00\x01", "cannot take these arguments"),
+    ],
+)
+def test_a_command_that_cannot_be_read_stays_out_of_the_log_and_halts_nobody(body, error):
+    peer = Driven(StoreV1)
+
+    logged = peer.adapter._screen_for_log(body)
+
+    assert logged != body
+    for entry in (logged, body):
+        assert error in str(failure_in(decode_result(peer.apply(entry))))
+    assert peer.machine.values == {}
+
+
+def test_a_query_cannot_run_a_command():
+    peer = Driven(StoreV1)
+
+    refusal = failure_in(decode_result(peer.adapter.query(encode_call(StoreV1.append("a", "b")))))
+
+    assert "has no query 'append'" in str(refusal)
+    assert peer.machine.values == {}
+
+
+def test_a_query_before_the_first_definition_is_repeated_by_its_client():
+    with pytest.raises(Unavailable):
+        new_machine(StoreV1, {}).query(encode_call(StoreV1.get("a")))
+
+
+def test_a_link_to_a_machine_names_the_right_type():
+    class Till(Actor):
+        store: Ref[StoreV1]
+
+    with pytest.raises(TypeError, match="declare its link as `Replicated`"):
+        describe(Till)
