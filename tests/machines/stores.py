@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from zactor import Entry, Machine, Refused, method, query
-from zactor.kernel.formats.machine_calls import decode_result, decoder_for, encode_call, failure_in, level_of
+from zactor.kernel.formats.machine_calls import codec_of, decode_result, failure_in, level_of
 from zactor.plugins.machines import new_machine
 
 
@@ -56,6 +56,10 @@ class StoreV2(StoreV1, version=2):
         return self.values[key]
 
 
+def encode_call(call):
+    return codec_of(type(call)).encode(call)
+
+
 class Driven:
     """The adapter of one peer. It begins with `snapshot`, which may be empty, or else with its own definition."""
 
@@ -83,7 +87,7 @@ class Driven:
         result = decode_result(self.adapter.query(body) if level_of(type(call)) else self.apply(body))
         if result.failure:
             raise failure_in(result)
-        return decoder_for(call.answer, result.layout)(result.value)
+        return codec_of(type(call)).decode_answer(result)
 
     def snapshot(self):
         return list(self.adapter.snapshot())

@@ -2,16 +2,21 @@
 
 import re
 import time
-from typing import ClassVar
+from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+from typing import Any, ClassVar
 
+import numpy as np
 import pytest
 
-from tests.machines.stores import Driven, StoreV1, StoreV2
-from zactor import Actor, Duration, Machine, Message, Ref, Refused, Secret, Table, UserError, method, on, query
+from tests.machines.stores import Driven, StoreV1, StoreV2, encode_call
+from zactor import Actor, Bulk, Duration, Machine, Message, Ref, Refused, Secret, Table, UserError, method, on, query
 from zactor.actor import describe
-from zactor.kernel.formats.machine_calls import decode_result, encode_call, failure_in
+from zactor.kernel.formats.machine_calls import decode_result, failure_in
 from zactor.plugins.machines import new_machine, wrong_machine
 from zactor.replication.messages import MachineFailed, Unavailable
+from zactor.values.comparing import same
 
 
 class Ping(Message[None]):
@@ -118,6 +123,24 @@ def test_an_answer_that_cannot_be_sent_fails_only_its_caller():
     assert "changed" in peer.machine.holders
 
 
+@dataclass
+class Price:
+    amount: Decimal
+    day: date
+
+
+class Echo(Machine):
+    @method
+    def echo(self, prices: dict[int, Price], content: Bulk, array: np.ndarray, wide: int) -> tuple[Any, ...]:
+        return prices, content, array, wide
+
+
+def test_a_call_and_its_answer_hold_what_a_message_holds():
+    given = {1: Price(Decimal("1.10"), date(2020, 1, 2))}, b"x" * 100_000, np.arange(30_000), 2**80
+
+    assert same(Driven(Echo).ask(Echo.echo(*given)), given)
+
+
 def test_a_test_can_call_the_methods_of_machines_that_share_nothing():
     one, other = StoreV1(), StoreV1()
 
@@ -142,7 +165,7 @@ def test_none_removes_a_command_of_the_base():
     [
         (b"", "call it through a MachineClient"),
         (b"5", "call it through a MachineClient"),
-        (encode_call(StoreV1.append("a", 5)), "cannot take these arguments"),
+        (encode_call(StoreV1.append("a", "b")).replace(b"\xa1b", b"\x05"), "cannot take these arguments"),
         (encode_call(StoreV2.append("a", "b", 2)), "cannot take these arguments"),
         (encode_call(StoreV1.get("a")), "has no command 'get'"),
         (b"\x93\xa6append\xc4\x01\xc1\x90", "cannot take these arguments"),

@@ -46,7 +46,7 @@ LEAVES = [
     frozenset({frozenset("ab"), frozenset("cd"), 3}), Counter("aab"),
 ]  # fmt: skip
 HOLDERS = [
-    list, tuple, deque, Box, lambda items: Crate(items), lambda items: Pair(items, 0), lambda items: Model(content=items),
+    list, tuple, deque, Box, Crate, lambda items: Pair(items, 0), lambda items: Model(content=items),
     lambda items: dict(enumerate(items)), lambda items: {str(place): each for place, each in enumerate(items)},
     lambda items: defaultdict(list, enumerate(items)),
 ]  # fmt: skip

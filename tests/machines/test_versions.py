@@ -6,9 +6,8 @@ import sys
 import pytest
 
 from tests.machines import stores
-from tests.machines.stores import Driven, Item, StoreV1, StoreV2
+from tests.machines.stores import Driven, Item, StoreV1, StoreV2, encode_call
 from zactor import Machine, Refused, UserError, method, query
-from zactor.kernel.formats.machine_calls import encode_call
 
 
 def snapshot_of(kind, **settings):

@@ -2,22 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, TypeAlias
 
 import msgspec
 
-from zactor.classes.handlers import Handler
 from zactor.errors import Refused, UserError
 from zactor.kernel.formats.layouts import LayoutMismatch
-from zactor.kernel.formats.machine_calls import (
-    decode_call,
-    encode_answer,
-    encode_failure,
-    encode_refused_call,
-    level_of,
-    message_in,
-)
+from zactor.kernel.formats.machine_calls import CallCodec, codec_of, decode_call, encode_failure, encode_refused_call
 from zactor.machines import snapshots
 from zactor.machines.definitions import (
     Definition,
@@ -29,13 +21,16 @@ from zactor.machines.definitions import (
 )
 from zactor.machines.digests import digest_of
 from zactor.machines.machine import Machine
-from zactor.message import UNDECODABLE, Message, encode
+from zactor.message import UNDECODABLE, encode
 from zactor.replication.messages import MachineFailed, Unavailable
 from zactor.replication.sessions import LEADER_SESSION
 from zactor.replication.statemachine import Adapter, Entry
 from zactor.values.changes import Migration, Shapes, are_current
 from zactor.values.stored import loads
 from zactor.values.text import did_you_mean
+
+_Methods: TypeAlias = dict[str, tuple[CallCodec, Callable[[Machine, Any], Any]]]
+"""By the name of a method: its codec, and the function that calls it with a message."""
 
 
 class MachineAdapter(Adapter):
@@ -52,8 +47,8 @@ class MachineAdapter(Adapter):
         self.machine = object.__new__(kind)
         self.wanted = definition_of(kind, settings)
         self.in_force: Definition | None = None
-        self._commands: dict[str, Handler] = {}
-        self._queries: dict[str, Handler] = {}
+        self._commands: _Methods = {}
+        self._queries: _Methods = {}
         self._redefined: list[int] = []
         self._index = 0  # of the last command
 
@@ -79,40 +74,40 @@ class MachineAdapter(Adapter):
             raise self._unavailable()
         return self._result(body, self._queries)
 
-    def _result(self, body: bytes, handlers: dict[str, Handler]) -> bytes:
+    def _result(self, body: bytes, methods: _Methods) -> bytes:
         """Run a call. Old and new code must give the same bytes, so no text names the class of the machine."""
         try:
-            handler, message = self._read(body, handlers)
-            answer = handler.function(self.machine, message)
+            codec, function, message = self._read(body, methods)
+            answer = function(self.machine, message)
         except Refused as refusal:
             return encode_failure(self._index, refusal)
         try:
-            return encode_answer(self._index, handler.message, answer)
+            return codec.encode_answer(self._index, answer)
         except (TypeError, ValueError) as problem:  # the method has run to its end, so the state is whole
-            name = handler.message.__name__
-            return encode_failure(self._index, MachineFailed(f"{name} has run, but its answer is lost: {problem}"))
+            lost = MachineFailed(f"{codec.name} has run, but its answer is lost: {problem}")
+            return encode_failure(self._index, lost)
 
-    def _read(self, body: bytes, handlers: dict[str, Handler]) -> tuple[Handler, Message[Any]]:
+    def _read(self, body: bytes, methods: _Methods) -> tuple[CallCodec, Callable[[Machine, Any], Any], Any]:
         """Decode a call of one of these methods. Raises `Refused`."""
         try:
             call = decode_call(body)
         except UNDECODABLE:
             raise Refused("this machine is typed; call it through a MachineClient") from None
-        handler = handlers.get(call.name)
         try:
-            if handler is not None:
-                return handler, message_in(call, handler.message)
+            if call.name in methods:
+                codec, function = methods[call.name]
+                return codec, function, codec.decode(call)
             if not call.name:
                 raise Refused(msgspec.msgpack.decode(call.fields, type=str))
         except (*UNDECODABLE, LayoutMismatch) as problem:
             raise Refused(f"{call.name} cannot take these arguments: {problem}") from None
-        raise self._unknown(call.name, "command" if handlers is self._commands else "query", handlers)
+        raise self._unknown(call.name, "command" if methods is self._commands else "query", methods)
 
-    def _unknown(self, name: str, sort: str, handlers: dict[str, Handler]) -> Refused:
+    def _unknown(self, name: str, sort: str, methods: _Methods) -> Refused:
         """Return the refusal of a name that the definition in force lacks."""
         if self.in_force is None:
             return self._unavailable()
-        hint = did_you_mean(name, handlers) or f" A new {sort} begins to work when all peers have its code."
+        hint = did_you_mean(name, methods) or f" A new {sort} begins to work when all peers have its code."
         return Refused(f"version {self.in_force.version} of the machine has no {sort} {name[:100]!r}.{hint}")
 
     def _unavailable(self) -> Unavailable:
@@ -157,9 +152,14 @@ class MachineAdapter(Adapter):
 
     def _go_by(self, definition: Definition | None) -> None:
         self.in_force = definition
-        calls = {} if definition is None else self.machine.__zactor_calls__
-        self._commands = {name: each for name, each in calls.items() if definition and name in definition.commands}
-        self._queries = {name: each for name, each in calls.items() if level_of(each.message)}
+        self._commands = {}
+        self._queries = {}
+        if definition is not None:
+            for name, handler in self.machine.__zactor_calls__.items():
+                codec = codec_of(handler.message)
+                if codec.level or name in definition.commands:
+                    methods = self._queries if codec.level else self._commands
+                    methods[name] = codec, handler.function
 
     # --- the state
     def snapshot(self) -> Iterator[bytes]:

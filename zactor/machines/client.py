@@ -7,21 +7,12 @@ from typing import Any, Generic, TypeVar
 
 from zactor.errors import TooLarge
 from zactor.kernel.formats.layouts import LayoutMismatch
-from zactor.kernel.formats.machine_calls import (
-    MachineResult,
-    decode_call,
-    decode_result,
-    decoder_for,
-    encode_call,
-    failure_in,
-    level_of,
-)
+from zactor.kernel.formats.machine_calls import CallCodec, MachineResult, codec_of, decode_result, failure_in
 from zactor.message import UNDECODABLE, Message, Ref, no_message
 from zactor.replication.client import GIVE_UP_S, Caller, SessionClient, forget
 from zactor.replication.identity import without_number
 from zactor.replication.messages import BODY_SIZE_MAX, Level, MachineFailed
 from zactor.units import TimeSpan
-from zactor.values.codec import check_readable
 
 A = TypeVar("A")
 
@@ -64,15 +55,13 @@ class MachineClient:
         state may be `bound_s` seconds old. Raises TypeError at once for an argument of the wrong type. Awaiting raises
         the machine's `Refused`, or a failure of `SessionClient`.
         """
-        kind = call.__class__
-        own_level = level_of(kind)
-        if own_level is None:
-            if isinstance(call, Message):
-                raise TypeError(f"{kind.__qualname__} is no method of a Machine; send it with `ask` of the actor")
+        if not isinstance(call, Message):
             raise no_message(call)
-        body = encode_call(call)
-        check_readable(kind, decode_call(body).fields)
-        return _TypedAnswer(self.session, kind, send_call(self.session, body, own_level, level, bound_s))
+        codec = codec_of(call.__class__)
+        if codec.level is None:
+            raise TypeError(f"{type(call).__qualname__} is no method of a Machine; send it with `ask` of the actor")
+        sent = send_call(self.session, codec.encode(call), codec.level, level, bound_s)
+        return _TypedAnswer(self.session, codec, sent)
 
 
 def send_call(
@@ -103,21 +92,19 @@ def result_in(session: SessionClient, answer: bytes) -> MachineResult:
 class _TypedAnswer(Generic[A]):
     """The awaitable that `ask` returns."""
 
-    __slots__ = ("_kind", "_sent", "_session")
+    __slots__ = ("_codec", "_sent", "_session")
 
-    def __init__(self, session: SessionClient, kind: type[Message[A]], sent: Awaitable[bytes]) -> None:
+    def __init__(self, session: SessionClient, codec: CallCodec, sent: Awaitable[bytes]) -> None:
         self._session = session
-        self._kind = kind
+        self._codec = codec
         self._sent = sent
 
     def __await__(self) -> Generator[object, None, A]:
         result = result_in(self._session, (yield from self._sent.__await__()))
         try:
-            answer: A = decoder_for(self._kind.answer, result.layout)(result.value)
+            answer: A = self._codec.decode_answer(result)
         except (*UNDECODABLE, LayoutMismatch) as problem:
-            raise MachineFailed(
-                f"{self._kind.__qualname__} has run, but its answer cannot be read: {problem}"
-            ) from None
+            raise MachineFailed(f"{self._codec.name} has run, but its answer cannot be read: {problem}") from None
         return answer
 
     def cancel(self) -> None:

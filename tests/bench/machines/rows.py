@@ -1,4 +1,4 @@
-"""`bench machines`: what the types of a `Machine` cost, against the same counter on bytes, and what its digests cost."""
+"""`bench machines`: a typed counter beside the same counter on bytes, and the digests of a large state."""
 
 from __future__ import annotations
 

@@ -358,10 +358,10 @@ def reading(kind: Any, layout: bytes) -> Reading:
         raise LayoutMismatch(f"the description of the message's fields is damaged: {problem}") from None
 
 
-def mapping_decoder(kind: Any, how: Reading | None) -> Callable[[Any], Any]:
+def mapping_decoder(kind: Any, how: Reading) -> Callable[[Any], Any]:
     """Return a function that decodes values of a type, and first maps those of another version as `how` says."""
     decode = decoder(kind)
-    if how is None or (how.map is None and not how.problem):
+    if how.map is None and not how.problem:
         return functools.partial(read, decode, kind)
 
     def decode_mapped(body: Any) -> Any:

@@ -9,7 +9,7 @@ Both forms are stored: a call in the log, and a result with the client's session
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import msgspec
@@ -18,7 +18,7 @@ from zactor.errors import Failure
 from zactor.kernel.formats.layouts import LayoutMismatch, answer_layout, layout_of, mapping_decoder, reading
 from zactor.message import Message
 from zactor.values.classes import constant_defaults_of
-from zactor.values.codec import encode, encoded, packed
+from zactor.values.codec import UNDECODABLE, check_readable, decoder, encode, encoded, packed, packer, read
 from zactor.values.comparing import same
 
 
@@ -63,38 +63,67 @@ def level_of(kind: type) -> Any:
     return getattr(kind, "__zactor_level__", None)
 
 
-def encode_call(message: Message[Any]) -> bytes:
-    """Encode the message of a machine's method. Raises TypeError for a value that cannot be sent."""
-    kind = message.__class__
-    defaults = _defaults_of(kind)
-    at_default = [name for name in defaults if same(getattr(message, name), defaults[name])] if defaults else ()
-    return encoded((kind.__name__, layout_of(kind).text, packed(message, kind), at_default))
+class CallCodec:
+    """Encodes and decodes the calls of one method, whose message has the class `kind`, and their answers.
 
-
-_defaults_of = functools.lru_cache(maxsize=4096)(constant_defaults_of)
-
-
-def message_in(call: MachineCall, kind: Any) -> Any:
-    """Decode a call as a message of this class. Raises `LayoutMismatch`, and one of `UNDECODABLE`.
-
-    An actor ignores a field that its class lacks. But a command may reach the old version after its client's deploy.
+    Each peer does this for each command, so all that depends only on the class is looked up once.
     """
-    if call.layout != layout_of(kind).text:
-        unused = {f"{call.name}.{name}" for name in call.at_default}
-        if unknown := reading(kind, call.layout).left_out - unused:
+
+    def __init__(self, kind: type[Message[Any]]) -> None:
+        self.name = kind.__name__
+        self.level = level_of(kind)
+        self._kind = kind
+        self._layout = layout_of(kind).text
+        self._is_packed = packer(kind) is not None
+        self._decode = decoder(kind)
+        self._defaults = constant_defaults_of(kind)
+        self._answer: Any = type(None) if kind.answer is None else kind.answer
+        of_answer = answer_layout(kind)
+        self._answer_layout = b"" if of_answer is None else of_answer.text
+        self._is_answer_packed = packer(self._answer, False) is not None
+        self._decode_answer = decoder(self._answer)
+
+    def encode(self, message: Message[Any]) -> bytes:
+        """Encode a call. Raises TypeError for an argument that cannot be sent, or that has the wrong type."""
+        fields = encoded(packed(message, self._kind) if self._is_packed else message)
+        try:
+            self._decode(fields)
+        except UNDECODABLE:
+            check_readable(self._kind, fields)
+        defaults = self._defaults
+        at_default = [name for name in defaults if same(getattr(message, name), defaults[name])] if defaults else ()
+        return encode((self.name, self._layout, msgspec.Raw(fields), at_default))
+
+    def decode(self, call: MachineCall) -> Any:
+        """Return the message of a call. Raises `LayoutMismatch`, and one of `UNDECODABLE`.
+
+        An actor ignores a field that its class lacks. But a new client's command may reach the old version.
+        """
+        if call.layout == self._layout:
+            return read(self._decode, self._kind, call.fields)
+        how = reading(self._kind, call.layout)
+        if unknown := how.left_out.difference(f"{call.name}.{name}" for name in call.at_default):
             raise LayoutMismatch(f"the version that runs has no {min(unknown)}")
-    return decoder_for(kind, call.layout)(call.fields)
+        return mapping_decoder(self._kind, how)(call.fields)
+
+    def encode_answer(self, index: int, answer: object) -> bytes:
+        """Return the result with an answer. Raises TypeError for a value that cannot be sent."""
+        plain = packed(answer, self._answer) if self._is_answer_packed else answer
+        return encoded((index, "", self._answer_layout, plain))
+
+    def decode_answer(self, result: MachineResult) -> Any:
+        """Return the answer in a result. Raises `LayoutMismatch`, and one of `UNDECODABLE`."""
+        if result.layout in (self._answer_layout, b""):
+            return read(self._decode_answer, self._answer, result.value)
+        return mapping_decoder(self._answer, reading(self._answer, result.layout))(result.value)
+
+
+codec_of = functools.lru_cache(maxsize=4096)(CallCodec)
 
 
 def encode_refused_call(because: str) -> bytes:
     """Return what enters the log in place of a command that cannot be read."""
     return encode(("", b"", because))
-
-
-def encode_answer(index: int, kind: type[Message[Any]], answer: object) -> bytes:
-    """Encode the answer to a message of this class. Raises TypeError for a value that cannot be sent."""
-    layout = answer_layout(kind)
-    return encoded((index, "", b"" if layout is None else layout.text, packed(answer, kind.answer)))
 
 
 def encode_failure(index: int, failure: Failure) -> bytes:
@@ -107,11 +136,3 @@ def failure_in(result: MachineResult) -> Failure:
     """Return the exception of a result that has a `failure`."""
     text, detail = msgspec.msgpack.decode(result.value)
     return Failure.from_wire(result.failure, text, detail)
-
-
-@functools.lru_cache(maxsize=4096)
-def decoder_for(kind: Any, layout: bytes) -> Callable[[msgspec.Raw], Any]:
-    """Return a function that reads values of a type, which were written with `layout`. Raises `LayoutMismatch`."""
-    kind = type(None) if kind is None else kind
-    is_own = not layout or layout == layout_of(kind).text
-    return mapping_decoder(kind, None if is_own else reading(kind, layout))

@@ -22,7 +22,7 @@ from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.envelopes import enclosed
 from zactor.kernel.events import user_code
 from zactor.kernel.formats.layouts import Layout, layout_of
-from zactor.kernel.formats.machine_calls import encode_call, level_of, machine_of
+from zactor.kernel.formats.machine_calls import codec_of, level_of, machine_of
 from zactor.kernel.formats.wire import Letter
 from zactor.kernel.queries.descriptions import (
     FieldArgument,
@@ -73,7 +73,7 @@ class Write(Message[Encoded], wire="$write"):
         """Return the answer for a node of this kind. Raises `UserError`."""
         message = built(_message(kind, self.message, machine), self.words)
         if level_of(type(message)) is not None:
-            return Encoded(encode_call(message), (), None)
+            return Encoded(codec_of(type(message)).encode(message), (), None)
         body, blobs = enclosed(message)
         return Encoded(body, blobs, layout_of(type(message)))
 
