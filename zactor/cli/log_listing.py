@@ -15,7 +15,7 @@ from zactor.cli.client import TopologyClient, connect_to
 from zactor.cli.commands.runs import home_of_run
 from zactor.cli.common import FAILED, OK, print_json, print_table, say
 from zactor.cli.group_commands import spellings
-from zactor.debug.commands import NO_MACHINE, EntryCommands
+from zactor.debug.commands import NO_MACHINE, EntryCommands, places_of
 from zactor.debug.formatting import plain_value, text_of_value
 from zactor.debug.trace import Traces
 from zactor.errors import Corrupt, Failure, UserError
@@ -359,6 +359,8 @@ def _rows(algorithm: LogAlgorithm, each: ComparedEntry, machine: MachineShapes) 
     time_ns, commands = _commands(algorithm, each.entry, machine)
     time = datetime.fromtimestamp(time_ns / 1e9).isoformat(" ", "milliseconds") if time_ns else "-"
     states = [algorithm.word(state) for state in each.states.values()]
-    for text in map(text_of_value, commands):
-        short = cut_after(text, COMMAND_LENGTH_MAX)
-        yield each.entry.index, _term(each.entry), time, *states, short
+    for command in commands:
+        text = cut_after(text_of_value(command), COMMAND_LENGTH_MAX)
+        if machine.commands.form and (place := places_of([command], machine.commands)):
+            text += f" at {place}"
+        yield each.entry.index, _term(each.entry), time, *states, text

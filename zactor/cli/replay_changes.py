@@ -84,6 +84,7 @@ class ChangeReport:
 
     def _fields(self, each: WatchedInput, changes: list[Change]) -> dict[str, Any]:
         number = format_id(each.ids[0]) if each.ids else None
+        answer = each.result if each.answer is None else recorded_text(each.answer, type(each.message).answer)
         return {
             "node": self._node,
             "recording": each.recording,
@@ -95,7 +96,7 @@ class ChangeReport:
             "changes": [_change_fields(change) for change in changes[:CHANGES_MAX]],
             "change_count": sum(1 + change.more for change in changes),
             "failure": each.failure or None,
-            "answer": None if each.answer is None else recorded_text(each.answer, type(each.message).answer),
+            "answer": answer or None,
             "handler": place_of_function(each.function) or None,
             "resumes": [place_at(code, line) for code, line in each.resumes],
             "trace": number and self._trace.replace("{}", number, 1),

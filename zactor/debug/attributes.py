@@ -1,6 +1,8 @@
 """The attributes of an actor as a user names them: by a path for `--changes`, and in an expression for `--stop-when`.
 
-An actor around a pure core keeps that core in `_core`. A name that the actor lacks is looked for there.
+An actor around a pure core keeps that core in `_core`. A name that the actor lacks is looked for there. A peer of
+Raft or Paxos stands for a user's state machine: the machine's attributes come first, and the peer's are shown only to
+those who name them.
 """
 
 from __future__ import annotations
@@ -35,8 +37,25 @@ NAMES_SHOWN = 30
 """The most names that an error lists."""
 
 
+def machine_watch_of(actor: Any) -> Any:
+    """Return the `MachineWatch` of a peer that runs a user's state machine, or None for any other object."""
+    return actor._cell.machine if isinstance(actor, Actor) else None  # noqa: SLF001
+
+
+def subject_of(actor: Any) -> Any:
+    """Return the object whose attributes tools list: the user's machine for a peer of zactor, or else the actor."""
+    watch = machine_watch_of(actor) if is_shipped(type(actor)) else None
+    return actor if watch is None else watch.own
+
+
+def named_attributes(actor: Any) -> dict[str, Any]:
+    """Return all attributes that a user may name: those of an actor, and those of its `subject_of`."""
+    subject = subject_of(actor)
+    return attributes_of(actor) | ({} if subject is actor else attributes_of(subject))
+
+
 def attributes_of(actor: Any) -> dict[str, Any]:
-    """Return the attributes of an actor's object. A dict stands for itself, and None has no attributes."""
+    """Return the attributes of an object. A dict stands for itself, and None has no attributes."""
     if actor is None or type(actor) is dict:
         return actor or {}
     kind = type(actor)
@@ -188,7 +207,7 @@ class StopCondition:
     def holds_after(self, actor: Any) -> bool:
         """Return whether the expression is true, with the actor of the last call as `old`. One that raises is false."""
         kind = type(actor)
-        attributes = attributes_of(actor)
+        attributes = named_attributes(actor)
         values = values_at(attributes, self._paths)
         calls_methods = len(values) < len(self._paths) and any(
             hasattr(kind, name) for name in self._paths.keys() - values

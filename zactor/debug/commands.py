@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.debug.envelopes import NamedValue, ShownField
-from zactor.debug.plain import arms_of, decoded, decoded_layout, item_layout
+from zactor.debug.plain import arms_of, decoded, decoded_layout, item_layout, stored_for_people
 from zactor.recording.machines import BodyShape, MachineShapes
 from zactor.recording.values import LostValue
 from zactor.values.secret import hidden
@@ -34,8 +34,39 @@ def opened(body: Any, shape: BodyShape) -> Any:
     """Return a body as a value of its type. Without a type that fits: as text, as plain values, or as it is."""
     if body.__class__ is not bytes:
         return body  # it is too long for its recording
+    if shape.form:
+        return _typed(body, shape)
     value = _plain(body)
     return _named(value, decoded_layout(shape.layout), shape) if shape.layout else value
+
+
+def _typed(body: bytes, shape: BodyShape) -> Any:
+    """Return a value of `kernel/formats/machine_calls.py`, or a definition, as people know it."""
+    match shape.form, decoded(body):
+        case "call", ["", _, str(because), *_]:
+            return NamedValue("RefusedCall", {"because": because})
+        case "call", [str(name), bytes(layout), list(values), *_]:
+            fields = _fields_of(values, decoded_layout(layout), shape) or ()
+            return NamedValue(name, {each.name: _named(each.value, each.layout, shape) for each in fields})
+        case "call", {"version": int(version), "settings": list(settings), "attributes": dict(attributes)}:
+            given = {name: stored_for_people(attributes[name]) for name in settings}
+            return NamedValue("Definition", {"version": version, "settings": given})
+        case "result", [int(), "", bytes(layout), answer, *_]:
+            return _named(answer, decoded_layout(layout), shape) if layout else answer
+        case "result", [int(), str(failure), _, [str(text), _], *_]:
+            return NamedValue(failure.rpartition(".")[2], {"because": text})
+    return _plain(body)
+
+
+def name_of(command: Any) -> str:
+    """Return the name of an opened command or query, or "" if its type is not known."""
+    return command.name if isinstance(command, NamedValue) else ""
+
+
+def places_of(commands: list[Any], shape: BodyShape) -> str:
+    """Return the places of the user's methods that take some opened commands, such as `tally.py:12`, or ""."""
+    places = (shape.places.get(name_of(each)) or shape.places.get("") for each in commands)
+    return ", ".join(dict.fromkeys(filter(None, places)))
 
 
 def _plain(body: bytes) -> Any:
@@ -180,11 +211,17 @@ class CommandForm(NamedTuple):
 
 
 def _of_submit(bodies: list[Any], machine: MachineShapes) -> dict[str, Any]:
-    return {"commands": _commands(bodies, machine)}
+    commands = _commands(bodies, machine)
+    return {"commands": commands} | _at(commands, machine.commands)
 
 
 def _of_query(body: Any, machine: MachineShapes) -> dict[str, Any]:
-    return {"query": opened(body, machine.queries)}
+    query = opened(body, machine.queries)
+    return {"query": query} | _at([query], machine.queries)
+
+
+def _at(commands: list[Any], shape: BodyShape) -> dict[str, str]:
+    return {"at": places} if (places := places_of(commands, shape)) else {}
 
 
 def _of_entries(entries: list[Any], machine: MachineShapes) -> dict[str, Any]:

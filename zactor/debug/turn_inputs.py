@@ -10,13 +10,14 @@ state, and each value that it is about to read back would seem lost.
 from __future__ import annotations
 
 import pdb
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from types import CodeType
 from typing import Any
 
 from zactor.actor import Actor, Handler
 from zactor.debug.alone import break_at
+from zactor.debug.machine_steps import ShownStep
 from zactor.debug.outcome import Failures, Stopped
 from zactor.debug.shown import is_users, own_handler, own_message
 from zactor.debug.watch import ChangeWatch, InputSort, WatchedInput
@@ -62,10 +63,14 @@ class TurnInputs:
             self.error = problem
             raise Stopped from None
 
-    def _announce(self, sort: InputSort, function: Any, mail: Mail = NOTHING, **more: Any) -> None:
+    def _announce(
+        self, sort: InputSort, function: Any, mail: Mail = NOTHING, mails: Sequence[Mail] = (), **more: Any
+    ) -> None:
         kernel = self.cell.kernel
+        if sort in ("on_synced", "on_turn_end") and self.cell.machine is not None:
+            mail = NOTHING  # the message of a command belongs to the machine's call
         self._mail = mail
-        ids = tuple(map(_id_of, mails_of(mail))) if mail.id else ()
+        ids = tuple(map(_id_of, mails_of(mail) if mail.id else mails))
         message = own_message(self.cell, mail.message)
         each = WatchedInput(
             sort, self._recording, kernel.hlc, kernel.now_ns, function, message, sender_name(mail), ids, **more
@@ -92,13 +97,27 @@ class TurnInputs:
         if sender_name(mail) == self.cell.name:
             self._timer_ids.add(mail.id)
 
-    def handling(self, handler: Handler, answers: Mapping[int, Sequence[RecordedOutput]]) -> None:
-        """Note that a handler is about to get the kernel's current mail. `answers` are the recorded ones, by id."""
-        mail = self.cell.kernel.current
+    def handling(self, handler: Handler, mail: Mail, answers: Mapping[int, Sequence[RecordedOutput]]) -> None:
+        """Note that a handler is about to get a message. `answers` are the recorded ones, by id."""
         is_timer = mail.id in self._timer_ids
         function = own_handler(self.cell, mail.message, handler).function
         own = answers[mail.id] if mail.id in answers and not handler.batch else ()
         self._begin("timer" if is_timer else "message", function, mail, answer=own[0] if own else None)
+
+    def calling_machine(self, step: ShownStep, mails: Sequence[Mail], call: Callable[[], Any]) -> Any:
+        """Make a call of the actor's state machine as an input of its own. `mails` have asked for it."""
+        self._begin("message", step.function, Mail(step, 0, 0, 0, 0, mails[0].sender if mails else None), mails=mails)
+        own = self._watch.last
+        assert own is not None, "a machine is called within an input"
+        try:
+            result = call()
+            own.result = step.result_text(result)
+        except Exception as error:
+            own.failure = str(error)
+            raise
+        finally:
+            self._begin("on_turn_end", self.cell.kind.on_turn_end)
+        return result
 
     def resuming(self, wait: Wait | None) -> None:
         """Note that the actor is about to get the result for `wait`; without one, the end of a sync."""

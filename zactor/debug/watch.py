@@ -12,7 +12,7 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
-from zactor.debug.attributes import StopCondition, attributes_of, nearest_paths, values_at
+from zactor.debug.attributes import StopCondition, attributes_of, named_attributes, nearest_paths, subject_of, values_at
 from zactor.debug.changes import Change, ChangeFinder
 from zactor.debug.outcome import Stopped
 from zactor.debug.snapshot_texts import path_text
@@ -23,7 +23,8 @@ InputSort: TypeAlias = Literal[
     "message", "timer", "result", "cancel", "start", "restart", "checkpoint", "on_turn_end", "on_synced", "stop"
 ]
 """A "result" resumes a handler, or calls a callback. A "cancel" raises `Cancelled` in a handler, or calls
-`on_given_up`. A "checkpoint" is the state from which a replay begins.
+`on_given_up`. A "checkpoint" is the state from which a replay begins. A call of a user's state machine is a
+"message" of its own, wherever its peer makes that call.
 """
 
 UNCHANGED = object()
@@ -51,6 +52,8 @@ class WatchedInput(msgspec.Struct, gc=False):
     """For a result: whether `message` is a timer."""
     answer: RecordedOutput | None = None
     """For a message: its recorded answer, which the actor may have given during a later input."""
+    result: str = ""
+    """For a call of a state machine: the text of its answers."""
     failure: str = ""
     began: int = 0
     """The number of the input with which the handler began. The first input has number 1."""
@@ -128,7 +131,7 @@ class ChangeWatch:
         if each is None:
             return
         self._open = None
-        each.failure = failure
+        each.failure = failure or each.failure
         is_undone = actor is UNCHANGED
         if not is_undone:
             self._actor = actor
@@ -144,11 +147,11 @@ class ChangeWatch:
             raise Stopped
 
     def _look(self) -> list[Change]:
-        values = attributes_of(self._actor)
-        if self._paths:
-            values = values_at(values, self._paths)
-            if self._unseen:
-                self._unseen = {text: path for text, path in self._unseen.items() if text not in values}
+        if not self._paths:
+            return self._finder.look(attributes_of(subject_of(self._actor)))
+        values = values_at(named_attributes(self._actor), self._paths)
+        if self._unseen:
+            self._unseen = {text: path for text, path in self._unseen.items() if text not in values}
         return self._finder.look(values)
 
     # --- after the replay
@@ -159,9 +162,9 @@ class ChangeWatch:
     def unknown_path(self) -> str:
         """Return a path that has never led to a value, with the nearest ones; or ""."""
         for text, path in self._unseen.items():
-            return f"{text}.{nearest_paths(attributes_of(self._last_object), path)}"
+            return f"{text}.{nearest_paths(named_attributes(self._last_object), path)}"
         return ""
 
     def objection(self) -> str:
         """Return an error that may have kept the condition from holding, or ""."""
-        return "" if self._condition is None else self._condition.objection(attributes_of(self._last_object))
+        return "" if self._condition is None else self._condition.objection(named_attributes(self._last_object))

@@ -14,7 +14,9 @@ from msgspec.structs import replace
 from zactor.account.expectations import Expectations
 from zactor.account.troubles import Trouble, node_of, unchecked
 from zactor.actor import Actor
+from zactor.debug.attributes import machine_watch_of
 from zactor.errors import is_own_module
+from zactor.machines.machine import Machine
 from zactor.plugins import registry
 from zactor.seams.seam import Seam
 from zactor.values.text import did_you_mean
@@ -38,8 +40,8 @@ MISSED_MAX = 100
 _ABOUT = "__zactor_about__"
 
 
-def about(*kinds: type[Actor] | str) -> Callable[[T], T]:
-    """Declare the classes of actors that an invariant checks. Put this decorator on the function or on the class.
+def about(*kinds: type | str) -> Callable[[T], T]:
+    """Declare the classes of actors or state machines that an invariant checks. Decorate its function or class.
 
         @about(Peer)
         def one_leader(actors: Mapping[str, Actor]) -> str | None: ...
@@ -48,12 +50,10 @@ def about(*kinds: type[Actor] | str) -> Callable[[T], T]:
     still gets all actors. You can also name a class as a topology does, such as `"raft.peer"`.
 
     Raises:
-        TypeError: An argument is neither a subclass of `Actor` nor a text, or there is no argument.
+        TypeError: An argument is neither such a class nor a text, or there is no argument.
     """
-    if not kinds or not all(
-        isinstance(each, str) or (isinstance(each, type) and issubclass(each, Actor)) for each in kinds
-    ):
-        raise TypeError(f"`about` takes classes of actors, as in @about(Peer); found {kinds!r}")
+    if not kinds or not all(isinstance(each, str) or _has_objects_to_see(each) for each in kinds):
+        raise TypeError(f"`about` takes classes of actors or of state machines, as in @about(Peer); found {kinds!r}")
 
     def declare(invariant: T) -> T:
         setattr(invariant, _ABOUT, kinds)
@@ -62,10 +62,15 @@ def about(*kinds: type[Actor] | str) -> Callable[[T], T]:
     return declare
 
 
+def _has_objects_to_see(kind: object) -> bool:
+    return isinstance(kind, type) and (issubclass(kind, Actor | Machine) or hasattr(kind, "apply"))
+
+
 class RunningActors(dict[str, Actor]):
     """The argument of an invariant: a dict with the object of each running actor, by name.
 
-    A node with keys or with `copies` has only blank objects in this dict. Its state is in `entities`.
+    A node with keys or with `copies` has only blank objects in this dict. Its state is in `entities`. The state of
+    a group of Raft or Paxos is in `machines`.
     """
 
     _read: Callable[[RunningActors], Mapping[str, Actor]] | None = None
@@ -94,6 +99,16 @@ class RunningActors(dict[str, Actor]):
         """
         self._shown = {} if self._read is None else self._read(self)
         return self._shown
+
+    @property
+    def machines(self) -> Mapping[str, Any]:
+        """Your state machine at each running peer of Raft or Paxos, by the peer's name, such as `tally/0`.
+
+        You must only read these objects. A peer may lag behind the others, so compare two machines only if their peers
+        have the same `applied`. Left out are a machine that has halted, and a `Machine` that has no attributes yet.
+        """
+        watches = {name: machine_watch_of(actor) for name, actor in self.items()}
+        return {name: each.own for name, each in watches.items() if each and each.has_state}
 
 
 class SubjectWatch:
@@ -162,9 +177,10 @@ class _WatchedInvariant:
 
     def _look(self, actors: RunningActors) -> None:
         subject = self._kinds or Actor
-        if actors._shown is not None:
+        if (shown := actors._shown) is not None:
             self._reads_entities = True
-            self.has_seen = any(isinstance(each, subject) for each in actors._shown.values())
+            self.has_seen = any(isinstance(each, subject) for each in shown.values())
+        self.has_seen |= any(isinstance(each, self._kinds) for each in actors.machines.values())
         for name, actor in actors.items():
             if not isinstance(actor, subject):
                 continue

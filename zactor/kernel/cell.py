@@ -354,6 +354,7 @@ class Cell:
         "laters",
         "limit",
         "linked",
+        "machine",
         "mailbox",
         "must_defer",
         "name",
@@ -389,6 +390,7 @@ class Cell:
         self.kind = kind
         self.reference: Ref[Any] | None = None
         self.linked: tuple[str, ...] | None = None  # the names that a node links to; None if the actor is no node
+        self.machine: Any = None  # for a peer that runs a user's state machine: its `MachineWatch`
 
         # Facts of the class that each turn needs. Reading them from the class would be slower.
         self.handlers: dict[type, Handler] = kind._handlers  # by the class of the message

@@ -9,6 +9,7 @@ import msgspec
 
 from zactor.message import Message
 from zactor.recording.machines import MachineShapes, shapes_of
+from zactor.replication.machine_guard import class_of_machine
 from zactor.values.secret import blanked
 
 from .identity import PeerMemory
@@ -81,8 +82,7 @@ class StoredLog(msgspec.Struct, frozen=True):
 
 def with_machine(page: LogPage, asked: ReadLog, machine: object) -> LogPage:
     """Return a running peer's answer: the page, with the types of its state machine if no entries were asked for."""
-    kind: type = machine.__class__
-    return page if asked.count else msgspec.structs.replace(page, machine=shapes_of(kind))
+    return page if asked.count else msgspec.structs.replace(page, machine=shapes_of(class_of_machine(machine)))
 
 
 def page_of(outline: LogOutline, entries: Iterable[ListedEntry]) -> LogPage:

@@ -235,7 +235,7 @@ class Reads:
             state = self._state
             if message.origin != state.sessions.origin or not state.applied:  # the usual query saves two calls
                 state.check_origin(message.origin)
-            answer = self._guard.query(message.body)
+            answer = (state.sessions.watch or self._guard).query(message.body)
         except Refused as error:
             later.fail(error)
         else:

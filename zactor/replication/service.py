@@ -16,12 +16,14 @@ from typing import TYPE_CHECKING, ClassVar
 
 from zactor.errors import Corrupt, Failure
 from zactor.replication.statemachine import Adapter, StateMachine, Timed
+from zactor.values.classes import is_shipped
 
 from .batches import Proposed, decode_batch, encode_batch
 from .bug_log import MachineBugLog
 from .lineage import floor_above, floor_of
 from .logclock import DRAWN, STAMP_NS, LogClock, ShowsLogTime
-from .machine_guard import MachineBug
+from .machine_guard import MachineBug, class_of_machine
+from .machine_watch import MachineWatch
 from .messages import Deposed, NoSpace, other_group
 from .origin import origin_of
 from .protocols import InstalledHead
@@ -57,6 +59,7 @@ class Service:
 
     def __init__(self, actor: Member[Core], machine: StateMachine, *, lease_ns: int) -> None:
         self._actor = actor
+        self._cell = actor._cell
         parts = actor._member_parts
         self._identity_file = parts.identity_file
         self._disk_space = parts.disk_space
@@ -64,6 +67,8 @@ class Service:
         self.bug_log = MachineBugLog(actor)
         self.sessions = Sessions(machine, self.bug_log.on_bug)
         self._guard = self.sessions.guard
+        if not is_shipped(class_of_machine(machine)):
+            self._cell.machine = self.sessions.watch = MachineWatch(self._cell, self._guard)
         # `isinstance` would call a property, which may raise.
         self._timed: Timed | None = self._guard if getattr_static(machine, "due_ns", self) is not self else None
         self.replica = RequestHandler(actor, self.sessions, lease_ns=lease_ns, may_answers_change=self._may_renumber)
@@ -138,7 +143,7 @@ class Service:
 
     def install(self, head: InstalledHead, parts: Iterator[bytes], restore: Callable[[Iterator[bytes]], None]) -> None:
         """Give `restore` the leader's snapshot, which has replaced the log. If that fails, the machine halts."""
-        count = drawn_failure(self._actor._cell) if hasattr(self.machine, "snapshot") else NO_FAILURE
+        count = drawn_failure(self._cell) if hasattr(self.machine, "snapshot") else NO_FAILURE
         if count != NO_FAILURE:
             self.bug_log.is_simulated = True
             parts = failing_after(count, parts)

@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
 from itertools import islice
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
@@ -46,6 +46,9 @@ from .session_records import (
     decode_sessions,
     encode_sessions,
 )
+
+if TYPE_CHECKING:
+    from .machine_watch import MachineWatch
 
 LEADER_SESSION = 0
 """The session of the leader's own changes. It is never opened, and never ends."""
@@ -120,12 +123,14 @@ class Sessions:
     """A state machine whose changes happen exactly once. All calls of the `machine` pass its `guard`.
 
     `origin` is the origin of the group, or 0. `behind_ns` is that of the last `CommandBatch`; it is only shown.
-    `jumped_for` is the last floor that the record of a jump has named (`lineage.py`).
+    `jumped_for` is the last floor that the record of a jump has named (`lineage.py`). With a `watch`, commands go to
+    the guard through that.
     """
 
     origin = 0
     behind_ns = 0
     jumped_for = 0
+    watch: MachineWatch | None = None
 
     def __init__(self, machine: StateMachine, on_bug: BugListener | None = None) -> None:
         self.machine = machine
@@ -234,7 +239,10 @@ class Sessions:
         """Apply the gathered `entries` in one call, put the machine's answers into `answers`, and gather anew."""
         if not gathered:
             return
-        made = self.guard.apply(entries)
+        if self.watch is None:
+            made = self.guard.apply(entries)
+        else:
+            made = self.watch.apply(entries, (each.sequence for each in gathered for _ in range(each.count)))
         first = 0
         for record in gathered:
             if record.session is None:

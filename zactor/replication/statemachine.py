@@ -215,6 +215,7 @@ class Adapter:
     """An odd number, so that a peer whose period is a power of two still comes to each part."""
 
     kind: type
+    machine: Any
 
     def definition_marks(self) -> tuple[int, int]:
         """Return the marks of the definition in force, which is 0 before the first, and of this peer's wanted one."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from zactor.debug.attributes import attributes_of
+from zactor.debug.attributes import named_attributes
 from zactor.debug.changes import ChangeFinder
 from zactor.debug.snapshot_texts import value_text
 from zactor.kernel.cell import Cell
@@ -33,7 +33,7 @@ def state_lines(sim: Simulation) -> Iterator[str]:
 
 def _short_attributes(cell: Cell) -> Iterator[str]:
     """Yield `name=value` for each short attribute. Settings and links come last, since the topology shows them."""
-    attributes = attributes_of(cell.actor)
+    attributes = named_attributes(cell.actor)
     finder = ChangeFinder()  # its snapshots call no `__repr__` of a user, and do not look into a secret
     finder.look(attributes)
     secrets = filter(is_secret, (*attributes.values(), *parts_in(cell.given)))

@@ -112,6 +112,14 @@ _READ_TABLES = ("linecache", "mimetypes", "zoneinfo")
 _OF_LOOPS = (f"{_OWN}loop{os.sep}", f"{_OWN}asyncio_actor{os.sep}")
 """The folders of zactor that call the functions of a program. They use no guarded function themselves."""
 
+_KERNEL = f"{_OWN}kernel{os.sep}"
+_CALLS_MACHINES = f"{_OWN}replication{os.sep}machine_guard.py"
+
+_OF_MACHINE = (
+    "a state machine cannot use it, since its peers would differ; take the time from the command's entry, "
+    "and random values from its arguments"
+)
+
 _NEW_LOOP = "asyncio.new_event_loop"
 _HOST_NAME = "socket.gethostname"
 
@@ -398,6 +406,9 @@ class _Guard:
         if watch is None or watch.thread != threading.get_ident():
             return self._original(*values, **named)
         name = self._name
+        is_pure = name in _PURE_WITH and len(values) > _PURE_WITH[name] and values[_PURE_WITH[name]] is not None
+        if self._instead in (CLOCK, CHANCE) and watch.refuses and not is_pure and (place := _place_in_machine()):
+            raise noted_escape(f"{place}: {name}: {_OF_MACHINE}")
         if name in _CLOCK_IDS and (reading := self._stored_time(watch, sys._getframe(1), values)) is not None:
             return reading
         if not watch.is_on():
@@ -405,7 +416,7 @@ class _Guard:
             if name == "time.sleep" and _caller_of(sys._getframe(1)).place:
                 watch.test_slept_ns += round(values[0] * 1e9)
             return result
-        if name in _PURE_WITH and len(values) > _PURE_WITH[name] and values[_PURE_WITH[name]] is not None:
+        if is_pure:
             return self._original(*values, **named)
         if name == "time.sleep" and not self._is_stored and (sleeps_s or step_owner.get()):
             if sleeps_s:
@@ -531,6 +542,25 @@ def _caller_of(frame: FrameType | None) -> _Caller:
             return _Caller(f"{file}:{frame.f_lineno}", is_package, module=frame.f_globals.get("__name__", ""))
         frame = frame.f_back
     return _Caller(place, is_package or (frame is not None and frame.f_code.co_name == _CALLS_STEPS))
+
+
+def _place_in_machine() -> str:
+    """Return the line of a replicated state machine that has led to the call of a guard, or "".
+
+    Each peer would get another value. So nothing is virtual for a machine, even if it is installed or calls a package.
+    """
+    frame: FrameType | None = sys._getframe(2)
+    own: FrameType | None = None  # the innermost frame of the outermost file, which is the machine's
+    while frame is not None and _package_of(frame) not in _UNWATCHED:
+        file = frame.f_code.co_filename
+        if not file.startswith(_OWN):
+            own = own if file[:1] == "<" or (own is not None and own.f_code.co_filename == file) else frame
+        elif own is None or file.startswith(_KERNEL):
+            break
+        elif file == _CALLS_MACHINES:
+            return f"{own.f_code.co_filename}:{own.f_lineno}"
+        frame = frame.f_back
+    return ""
 
 
 def frames_of_program(frame: FrameType | None) -> list[FrameType] | None:

@@ -22,9 +22,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from zactor.debug.machine_steps import command_names, encoded_command_names
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.delivery.incoming import REPLY, IncomingMail
 from zactor.kernel.formats.layouts import MARK
+from zactor.kernel.formats.machine_calls import level_of
 from zactor.kernel.formats.wire import BULK, PART, ConnectionRoute, Frame, Letter, targets_of, unfolded
 from zactor.message import Message, Opaque
 from zactor.sim.world import ProcessWorld
@@ -39,11 +41,15 @@ _HEARTBEAT = "$beat"
 
 
 class LetterAddress(NamedTuple):
-    """The facts by which a letter is selected. Each end has the names of its actors, and last that of its process."""
+    """The facts by which a letter is selected. Each end has the names of its actors, and last that of its process.
+
+    `commands` names the commands for a user's state machine that the message carries.
+    """
 
     sources: tuple[str, ...]
     targets: tuple[str, ...]
     wire: str
+    commands: Sequence[str]
 
 
 class MessageSelection(NamedTuple):
@@ -51,11 +57,11 @@ class MessageSelection(NamedTuple):
 
     sources: tuple[str, ...]
     targets: tuple[str, ...]
-    kinds: tuple[type[Message[Any]], ...] = ()
+    kinds: tuple[type, ...] = ()
 
     def has(self, address: LetterAddress) -> bool:
         """Return whether a letter belongs to the selection."""
-        if self.kinds and not any(_has_wire(kind, address.wire) for kind in self.kinds):
+        if self.kinds and not any(_is_meant(kind, address) for kind in self.kinds):
             return False
         return _means_any(self.sources, address.sources) and _means_any(self.targets, address.targets)
 
@@ -67,6 +73,14 @@ class MessageSelection(NamedTuple):
 def means(name: str, actor: str) -> bool:
     """Return whether a name means an actor: the actor itself, its node or its parent, or `*`."""
     return name in ("*", actor) or actor.startswith((f"{name}/", f"{name}:", f"{name}#"))
+
+
+def _is_meant(kind: type, address: LetterAddress) -> bool:
+    """Return whether a letter has a message of this class, or a machine's command of this class."""
+    if issubclass(kind, Message) and _has_wire(kind, address.wire):
+        return True
+    is_of_actor = getattr(kind, "_is_of_method", False) and level_of(kind) is None  # it may have a command's name
+    return kind.__name__ in address.commands and not is_of_actor
 
 
 def _has_wire(kind: type[Message[Any]], wire: str) -> bool:
@@ -223,13 +237,16 @@ def _address_of(lane: HeldLane, names: list[str], letter: Letter) -> tuple[Lette
     sources = (names[letter.sender], lane.link.process)
     if kind[:1] != "$":
         targets = (*targets_of(names[letter.target]), lane.world.process)
-        return LetterAddress(sources, targets, kind.partition(MARK)[0]), None
+        wire = kind.partition(MARK)[0]
+        commands = encoded_command_names(lane.world.kernel.cells.get(targets[0]), wire, letter.body)
+        return LetterAddress(sources, targets, wire, commands), None
     wait = lane.world.kernel.pending.get(letter.id)
     if not kind.startswith((REPLY, ERROR, PART)) or wait is None or wait.target is None or wait.message is None:
         return None, None
     asked = wait.message
     wire = asked.name if isinstance(asked, Opaque) else asked.wire
-    return LetterAddress((wait.target.name, *sources), (wait.cell.name, lane.world.process), wire), asked
+    commands = command_names(lane.world.sim.cell_in(lane.link.process, wait.target.name), asked)
+    return LetterAddress((wait.target.name, *sources), (wait.cell.name, lane.world.process), wire, commands), asked
 
 
 _Arrive = Callable[[ProcessWorld, PeerLink, int, Frame, int, Sequence[bytes]], bool]

@@ -19,11 +19,13 @@ loss of the very last frame.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from heapq import heappush
 from typing import TYPE_CHECKING, NamedTuple
 
+from zactor.debug.machine_steps import encoded_command_names
 from zactor.errors import Refused, UserError
+from zactor.kernel.cell import Cell
 from zactor.kernel.connections.slow_links import introduction
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import CONTROL, LANES, ConnectionRoute, decode_frame, unbundled
@@ -446,7 +448,7 @@ class Network:
     def _send_badly(self, direction: Direction, lane: int, frame: bytes, blobs: Sequence[bytes]) -> None:
         way = direction.way
         rng = self._rng
-        if way.refused and not _kinds_in(frame).isdisjoint(way.refused):
+        if way.refused and not _kinds_in(frame, direction.target.kernel.cells).isdisjoint(way.refused):
             self._acted["refuse"] += 1
             self.cut(direction.connection.opener.process, direction.connection.forth.target.process)
             return
@@ -484,14 +486,18 @@ class Network:
         return at_ns
 
 
-def _kinds_in(frame: bytes) -> set[bytes]:
+def _kinds_in(frame: bytes, cells: Mapping[str, Cell]) -> set[bytes]:
     """Return the names of the messages in a frame, with and without their package, as in `hello.Greet` and `Greet`.
 
-    A frame that cannot be decoded is a bug of zactor itself.
+    The commands for a state machine in `cells` count, too. A frame that cannot be decoded is a bug of zactor itself.
     """
     decoded = decode_frame(frame)
-    names = {decoded.names[letter.kind].partition(MARK)[0].encode() for letter in unbundled(decoded.letters)}
-    return names | {name.rpartition(b".")[2] for name in names}
+    names = set()
+    for letter in unbundled(decoded.letters):
+        wire = decoded.names[letter.kind].partition(MARK)[0]
+        commands = encoded_command_names(cells.get(decoded.names[letter.target]), wire, letter.body)
+        names |= {wire, wire.rpartition(".")[2], *commands}
+    return {name.encode() for name in names}
 
 
 # --- UDP between processes. Datagrams have a path's delay and faults, but no bottleneck; a partition loses them

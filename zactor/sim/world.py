@@ -161,6 +161,11 @@ class Simulation(Heap):
         self.worlds.append(world)
         return world
 
+    def cell_in(self, process: str, actor: str) -> Cell | None:
+        """Return the cell of an actor in the latest incarnation of a process, or None."""
+        world = self.processes.get(process)
+        return None if world is None else world.kernel.cells.get(actor)
+
     def neighbours(self, process: str) -> tuple[str, ...]:
         """Return all processes on the computer of `process`, including that process."""
         return tuple(name for name, machine in self.machines.items() if machine is self.machines[process])

@@ -132,7 +132,7 @@ PLACES = {
     ("zactor.kernel.connections", "zactor.kernel.connections"): "fragments lane link loans rights window",
     ("zactor.kernel.delivery", "zactor.kernel.delivery"): "backlogs busy deferring peers release_check",
     ("zactor.kernel.formats", "zactor.kernel.formats"): "layouts machine_calls matching reports type_tables wire work",
-    ("zactor.kernel.queries", "zactor.kernel.queries"): "capacity describing descriptions",
+    ("zactor.kernel.queries", "zactor.kernel.queries"): "capacity describing descriptions inspection",
     ("zactor.kernel.streaming", "zactor.kernel.streaming"): "stream_parts",
     ("zactor.kernel.topics", "zactor.kernel.topics"): "missed publishing subscribing",
     ("zactor.kubernetes", "zactor.kubernetes"): "inside kubectl launcher layout manifests",

@@ -332,7 +332,7 @@ class Simulated(Stage):
         self._raise_if_broken()
 
     # --- scripts
-    def hold(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
+    def hold(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., object]) -> None:
         """Hold back messages from `source` to `target` instead of delivering them, until you call `release` or `heal`.
 
             simulated.hold("peer/1", "peer/0", Vote)
@@ -351,7 +351,8 @@ class Simulated(Stage):
                 test.
             target: The receivers, written in the same way as `source`. Messages within one process cannot be held.
             kinds: The message classes to hold. Their subclasses, and the answers to these messages, are held too. By
-                default, all messages are held.
+                default, all messages are held. A command or a query of your state machine, such as `Tally.add`, means
+                the clients' messages that carry it to a peer.
 
         Raises:
             ValueError: There is no such node, or both ends are in one process.
@@ -364,7 +365,7 @@ class Simulated(Stage):
         self._holding.hold(selection)
         self._story.mark(self.now_ns, "script", f"hold each {selection}")
 
-    def release(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> None:
+    def release(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., object]) -> None:
         """Stop holding back messages. The arguments select the messages in the same way as in `hold`.
 
         The released messages arrive when the test next advances virtual time.
@@ -377,7 +378,7 @@ class Simulated(Stage):
         if self._holding is not None:
             self._holding.release(selection)
 
-    def held(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]]) -> list[HeldMessage]:
+    def held(self, source: Any = "*", target: Any = "*", *kinds: Callable[..., object]) -> list[HeldMessage]:
         """Return the messages that `hold` is holding back, oldest first.
 
         The arguments select the messages in the same way as in `hold`. This call does not advance virtual time.
@@ -385,7 +386,7 @@ class Simulated(Stage):
         return [held_message(letter) for letter in self._waiting_letters(self._selection(source, target, kinds))]
 
     def deliver(
-        self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]], within: TimeSpan = WITHIN_S
+        self, source: Any = "*", target: Any = "*", *kinds: Callable[..., object], within: TimeSpan = WITHIN_S
     ) -> HeldMessage:
         """Deliver the next held message, and return it. The arguments select the message as in `hold`.
 
@@ -409,7 +410,7 @@ class Simulated(Stage):
         return message
 
     def lose(
-        self, source: Any = "*", target: Any = "*", *kinds: Callable[..., Message[Any]], within: TimeSpan = WITHIN_S
+        self, source: Any = "*", target: Any = "*", *kinds: Callable[..., object], within: TimeSpan = WITHIN_S
     ) -> list[HeldMessage]:
         """Drop the next held message (see `hold`). The arguments are the same as for `deliver`.
 
@@ -558,7 +559,7 @@ class Simulated(Stage):
         The calls declare `kinds` as callables, since a type checker takes the message of a `@method` for a function.
         """
         for kind in kinds:
-            if not (isinstance(kind, type) and issubclass(kind, Message)):
+            if not (isinstance(kind, type) and issubclass(kind, msgspec.Struct)):
                 raise TypeError(
                     "cannot select the messages: the arguments after the sender and the receiver must be message "
                     f"classes; found {kind!r}. For example, write hold('sender', 'receiver', Vote)"

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zactor.actor import Actor
-from zactor.debug.attributes import attributes_of
+from zactor.debug.attributes import attributes_of, subject_of
 from zactor.debug.change_texts import attribute_of, change_texts
 from zactor.debug.changes import Change, ChangeFinder
 from zactor.debug.shown import own_message
@@ -142,7 +142,7 @@ class StageInvariants:
             return []
         if cell.name not in self._finders:
             self._finders[cell.name] = ChangeFinder()
-        return self._finders[cell.name].look(attributes_of(cell.actor))
+        return self._finders[cell.name].look(attributes_of(subject_of(cell.actor)))
 
     def _check(self, kernel: Kernel, where: Callable[[], str]) -> None:
         """Call the invariants after an event in a process, and set `error`. `where` describes that event."""

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Down, LinkChanged, Up
+from zactor.debug.machine_steps import ShownStep, step_in
 from zactor.debug.shown import kind_of, own_message, text_of, unpacked
 from zactor.kernel.actors.timing import keeps_shards
 from zactor.kernel.addresses import WhoLeads, place_in
@@ -63,6 +64,7 @@ class StageStory:
         self._marked: deque[_Event] = deque(maxlen=WHOLE_MAX)
         self._numbers = itertools.count()
         self._offered: list[_Event | None] = []
+        self._peers: dict[str, Cell] = {}  # those whose state machine has been asked, by name
         self._quiet: set[str] = set()  # the actors that keep shards: only their warnings and errors are shown
         self._count = 0
         self.on_timer: Callable[[str, Any], None] = lambda _actor, _message: None
@@ -99,9 +101,16 @@ class StageStory:
         offered = [] if keeps_shards(cell) else islice(cell.mailbox, count)  # its heartbeats would fill every story
         routine: tuple[type, ...] = (WhoLeads,) if cell.sharding is None else (WhoLeads, *staged_entities().routine)
         self._offered = [
-            None if isinstance(mail.message, routine) else self.add(now_ns, _receiver(cell, mail), "message", mail)
-            for mail in offered
+            None if isinstance(mail.message, routine) else self._add_message(now_ns, cell, mail) for mail in offered
         ]
+
+    def _add_message(self, now_ns: int, cell: Cell, mail: Mail) -> _Event:
+        step = step_in(cell, mail.message)
+        if step is None:
+            return self.add(now_ns, _receiver(cell, mail), "message", mail)
+        self._peers[cell.name] = cell
+        call = ShownStep(step)
+        return self.add(now_ns, cell.name, f"<- {call!r} at {call.place or 'its machine'} from {sender_name(mail)}")
 
     def taken(self, cell: Cell, count: int) -> None:  # noqa: ARG002
         """Remove the offered messages that the actor did not take in this turn. They will be offered again."""
@@ -118,6 +127,8 @@ class StageStory:
             what = "" if wait is None or wait.operation is None else f"the result of {type(wait.operation).__name__}: "
             if error is not None:  # as text: it would keep frames alive
                 self.add(now_ns, cell.name, f"gets {type(error).__name__}: {error}")
+            elif wait and wait.target and (step := step_in(self._peers.get(wait.target.name), wait.message)):
+                self.add(now_ns, cell.name, f"gets {ShownStep(step).result_text(value)}")
             elif value is not None:
                 self.add(now_ns, cell.name, f"gets {what}{shown(value)}")
         return count

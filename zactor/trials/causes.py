@@ -23,6 +23,7 @@ import msgspec
 from zactor.actor import Actor
 from zactor.debug.commands import NO_MACHINE, command_form
 from zactor.debug.formatting import Contents
+from zactor.debug.machine_steps import ShownStep, step_in
 from zactor.debug.shown import TEXT_LENGTH_MAX, own_message, text_of
 from zactor.errors import AskTimeout, ConnectionLost, UserError
 from zactor.kernel.addresses import place_in
@@ -63,6 +64,7 @@ class ActorInput(msgspec.Struct, kw_only=True):
     sort: Sort
     text: str  # of the message, of the answer, or of what has ended
     asked: str = ""  # the text of the message that an answer belongs to
+    place: str = ""  # of the method of a state machine that takes the message's command
     sender: str = ""
     id: int = 0  # of the message; for an answer, of the ask
     attempt_of: int = 0  # if a router has sent the message: the id that its asker knows
@@ -97,6 +99,8 @@ class Examination(msgspec.Struct, kw_only=True):
         if last.actor[:1] == "@" and last.sort in ("answer", "result"):  # a client's one handler runs all the time
             asks = self._asks_behind(last)
             handled = next(iter(asks), None)
+            if asks and asks[-1].place:
+                after += f", by {asks[-1].text} at {asks[-1].place}" if asks[1:] else f" at {asks[-1].place}"
         elif handled is not None and handled is not last:
             after += f" in the handler of {described(handled)}"
         if handled is None or not (handled.address and handled.id):
@@ -156,7 +160,8 @@ def described(given: ActorInput) -> str:
     """Return an input as a phrase, such as `Vote(term=3) from peer/1`."""
     match given.sort:
         case "message":
-            return f"{given.text} from {given.sender}" if given.sender else given.text
+            text = f"{given.text} at {given.place}" if given.place else given.text
+            return f"{text} from {given.sender}" if given.sender else text
         case "timer":
             return f"the timer {given.text}"
         case "answer":
@@ -382,8 +387,10 @@ class _InputTap:
     def _message(self, cell: Cell, mail: Mail) -> ActorInput:
         is_timer = mail.id in self._timers
         self._timers.discard(mail.id)
+        step = step_in(cell, mail.message)
         return ActorInput(
             actor=cell.name,
+            place="" if step is None else ShownStep(step).place,
             sort="timer" if is_timer else "message",
             text=self._witness.texts.of_message(own_message(cell, mail.message), cell.name),
             sender=sender_name(mail) or "",
@@ -434,23 +441,29 @@ class _Texts:
 
     def __init__(self) -> None:
         self._contents = Contents()
+        self._cells: dict[str, Cell] = {}  # of the peers
 
     def note_actor(self, cell: Cell) -> None:
         """Learn the types of an actor's state machine, if the actor has one."""
         kind: type = cell.kind
         machine = machine_of(kind, cell.given)
         if machine is not None:
+            self._cells[cell.name] = cell
             code = Code([cell.name], handlers_of(kind))
             self._contents.add(RecordingFacts(code=[code], machines=[([cell.name], shapes_of(machine))]))
 
     def of_message(self, message: Message[Any], target: str) -> str:
-        """Return the text of a message to `target`."""
+        """Return the text of a message to `target`. A command for a user's machine stands for its message."""
+        if (step := step_in(self._cells.get(target), message)) is not None:
+            return repr(ShownStep(step))[:TEXT_LENGTH_MAX]
         if not self._has_commands(message, target):
             return _text(message)
         return self._contents.text(message.wire, encode(message), [target])[:TEXT_LENGTH_MAX]
 
-    def of_answer(self, value: object, message: Message[Any], target: str) -> str:
+    def of_answer(self, value: Any, message: Message[Any], target: str) -> str:
         """Return the text of the answer that `target` has given to a message."""
+        if (step := step_in(self._cells.get(target), message)) is not None:
+            return ShownStep(step).result_text(value)[:TEXT_LENGTH_MAX]
         if not self._has_commands(message, target):
             return _text(value)
         return self._contents.answer(message.wire, encode(value), [target], is_error=False)[:TEXT_LENGTH_MAX]

@@ -283,6 +283,7 @@ def _folded(lines: Sequence[_Line], shown: dict[int, str]) -> Iterator[str]:
         if index < len(lines):
             line = lines[index]
             text = shortened(one_line(line.text), TEXT_LENGTH_MAX)
-            yield f"{line.at_ns / SECOND_NS:10.6f}  {line.who:<{width}}  {text}{line.note}"
+            place = f"  [{line.given.place}]" if line.given is not None and line.given.place else ""
+            yield f"{line.at_ns / SECOND_NS:10.6f}  {line.who:<{width}}  {text}{place}{line.note}"
             if shown[index]:
                 yield f"{'':10}  {'':{width}}    => {one_line(shown[index])}"

@@ -9,7 +9,7 @@ Both forms are stored: a call in the log, and a result with the client's session
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -46,6 +46,18 @@ class MachineResult(msgspec.Struct, frozen=True, array_like=True):
     failure: str
     layout: bytes
     value: msgspec.Raw
+
+
+class MachineStep(msgspec.Struct, frozen=True):
+    """One call of the user's object `machine`, typed or not, for the tools: a query, or a batch of commands.
+
+    `submits` has the session and the sequence number of each command.
+    """
+
+    machine: Any
+    bodies: Sequence[bytes]
+    submits: Sequence[tuple[int, int]]
+    is_query: bool
 
 
 decode_call = msgspec.msgpack.Decoder(MachineCall).decode

@@ -8,7 +8,7 @@ so the actor's context is shut meanwhile: looking must not change the actor's be
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.actor import Actor
 from zactor.classes.callables import check_result
@@ -279,6 +279,12 @@ class _ClosedContext:
 _SHUT: Any = _ClosedContext()
 
 
+class _TurnPart(NamedTuple):
+    began_ns: int
+    busy_ns: int
+    described: Callable[[], tuple[str, str]]
+
+
 class SlowHandlers:
     """Logs the handlers that make turns too long, each at most once in `SLOW_EVERY_NS`."""
 
@@ -287,6 +293,17 @@ class SlowHandlers:
         self.watched: set[Cell] = set()
         """Actors whose turns check the clock after each message."""
         self._logged_ns: dict[tuple[type[Actor], str], int] = {}  # has no more entries than there are handlers
+        self._parts_ns = 0  # the time of all parts of the turn that had the last part
+        self._longest: _TurnPart | None = None  # of these parts
+
+    def add_part(self, began_ns: int, busy_ns: int, described: Callable[[], tuple[str, str]]) -> None:
+        """Note long work for another object than the actor. `described` returns its text and its place in the code."""
+        if self._longest is None or self._longest.began_ns < self._kernel.now_ns:
+            self._parts_ns = 0
+            self._longest = None
+        self._parts_ns += busy_ns
+        if self._longest is None or self._longest.busy_ns < busy_ns:
+            self._longest = _TurnPart(began_ns, busy_ns, described)
 
     def add(self, cell: Cell, mail: Mail, busy_ns: int, count: int) -> None:
         """Note a turn that took too long for `count` inputs. `mail` was the last input."""
@@ -302,11 +319,19 @@ class SlowHandlers:
             handler = "on_stop"
         elif mail is NOTHING:
             handler = "on_stop" if cell.state == "stopped" else "on_start"
-        last_ns = self._logged_ns.get((cell.kind, handler))
+        part = self._longest
+        place = ""
+        if part is not None and part.began_ns >= now_ns - busy_ns and 2 * self._parts_ns > busy_ns:
+            handler, place = part.described()
+            place = place or "one of several methods"
+            mail = NOTHING  # it has only ended the turn
+        last_ns = self._logged_ns.get((cell.kind, place or handler))
         if last_ns is not None and now_ns - last_ns < SLOW_EVERY_NS:
             return
-        self._logged_ns[cell.kind, handler] = now_ns
+        self._logged_ns[cell.kind, place or handler] = now_ns
         fields: dict[str, object] = {"message": handler, "busy_ms": round(busy_ns / 1e6, 1), "handled": count}
+        if place:
+            fields["at"] = place
         if mail.id:
             fields["message_id"] = format_id(mail.id)
         self._kernel.world.log("warning", cell.name, "slow_handler", fields)

@@ -4,6 +4,7 @@ The bugs of protocols sit in their changes: an election, a commit, a recovery. A
 hits the steady state between them. A storm knows no protocol, but a change shows in its messages: they are of a kind
 that has not been sent lately. So each message has a *cue*, its class together with the class of the message that
 caused it, and the chance of a fault grows with the time since that cue was last seen. Log events are cues, too.
+A command for a user's state machine counts as the class of its message.
 
 Invariant: a storm acts only through ordinary `Fault`s, each at a later time than the event that prompted it. So
 `faults`, as the schedule of a plan, gives the same run without the storm, and can be saved and shrunk.
@@ -16,6 +17,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from zactor.debug.machine_steps import encoded_command_names
 from zactor.debug.packet_texts import name_in
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import decode_frame
@@ -131,7 +133,9 @@ class Storm:
         moment = _Moment(self._names.get(source, source), self._names.get(target, target), arrival_ns)
         for letter in frame.letters:
             kind = frame.names[letter.kind]
-            name = self._classes[letter.id] = name_in(kind.partition(MARK)[0], letter.body) or kind
+            wire = kind.partition(MARK)[0]
+            commands = encoded_command_names(self._sim.cell_in(target, frame.names[letter.target]), wire, letter.body)
+            name = self._classes[letter.id] = next(iter(commands), "") or name_in(wire, letter.body) or kind
             self._on_cue((self._classes.get(letter.cause, ""), name), moment)
 
     def _on_log(self, log: Log) -> None:

@@ -1,0 +1,83 @@
+"""Shows the tools each call of a user's state machine, which they would otherwise take for work of its peer.
+
+A peer's cell has its `MachineWatch` as `machine`. Through it, a replay, an invariant and `slow_handler` reach the
+user's object and its methods. The machines that zactor ships have none, and cost nothing more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from zactor.kernel.formats.machine_calls import MachineStep
+from zactor.kernel.formats.timeline import LAP_NS
+from zactor.kernel.queries.inspection import SLOW_EVERY_NS, SLOW_NS
+
+from .machine_guard import MachineGuard, class_of_machine
+from .statemachine import Adapter, Entry
+
+if TYPE_CHECKING:
+    from zactor.kernel.cell import Cell
+
+R = TypeVar("R")
+
+
+class MachineWatch:
+    """Passes commands and queries to the `guard` of the machine in `cell`. `kind` and `own` are the user's."""
+
+    def __init__(self, cell: Cell, guard: MachineGuard) -> None:
+        self._cell = cell
+        self._guard = guard
+        self.kind = class_of_machine(guard.machine)
+        self._adapter = guard.machine if isinstance(guard.machine, Adapter) else None
+        self.own: Any = guard.machine if self._adapter is None else self._adapter.machine
+        self._singly_until_ns = 0  # after a slow batch, each command of a typed machine is timed alone
+
+    @property
+    def has_state(self) -> bool:
+        """Whether `own` has a whole state. A halt may leave half of one, and a typed machine begins without any."""
+        return self._guard.halt is None and (self._adapter is None or self._adapter.definition_marks()[0] != 0)
+
+    def apply(self, entries: Sequence[Entry], sequences: Iterable[int]) -> list[bytes]:
+        """Do `MachineGuard.apply`. `sequences` has the number of each entry's submit.
+
+        A machine of bytes always gets the whole batch, since its result may depend on the bounds of batches.
+        """
+        kernel = self._cell.kernel
+        is_singly = kernel.hooks.around_machine is not None or kernel.now_ns < self._singly_until_ns
+        if self._adapter is None or not is_singly:
+            return self._call(self._guard.apply, entries, sequences)
+        pairs = zip(entries, sequences, strict=True)
+        return [self._call(self._guard.apply, [entry], [sequence])[0] for entry, sequence in pairs]
+
+    def query(self, body: bytes) -> bytes:
+        """Do `MachineGuard.query`."""
+        return self._call(self._guard.query, body, ())
+
+    def _call(self, method: Callable[[Any], R], given: Sequence[Entry] | bytes, sequences: Iterable[int]) -> R:
+        kernel = self._cell.kernel
+        if kernel.hooks.around_machine is not None:
+            result: R = kernel.hooks.around_machine(self._step(given, sequences), partial(method, given))
+            return result
+        began_ns = kernel.world.now_ns()
+        try:
+            return method(given)
+        finally:
+            busy_ns = kernel.world.now_ns() - began_ns
+            if busy_ns > LAP_NS:
+                kernel.slow.add_part(began_ns, busy_ns, partial(self._described, self._step(given, sequences)))
+            if busy_ns > SLOW_NS:
+                self._singly_until_ns = began_ns + 2 * SLOW_EVERY_NS
+
+    def _step(self, given: Sequence[Entry] | bytes, sequences: Iterable[int]) -> MachineStep:
+        if isinstance(given, bytes):
+            return MachineStep(self.own, [given], [], is_query=True)
+        submits = [(entry.session, sequence) for entry, sequence in zip(given, sequences, strict=True)]
+        return MachineStep(self.own, [entry.body for entry in given], submits, is_query=False)
+
+    def _described(self, step: MachineStep) -> tuple[str, str]:
+        from zactor.debug.machine_steps import ShownStep  # slow to import, and rarely needed
+
+        shown = ShownStep(step)
+        return repr(shown), shown.place
