@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import operator
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import islice
@@ -55,9 +56,8 @@ class _DigestWalk:
             items = value.values() if isinstance(value, dict) else value
             keys = value if isinstance(value, dict) else ()
             if len(value) >= self._parts and breadth * len(value) >= WALKED_MAX:
-                start, end = self._range(len(value))
-                self._add_all(islice(keys, start, end))
-                self._add_all(islice(items, start, end))
+                self._add_range(keys)
+                self._add_range(items)
             else:
                 self._add_all([len(value), *keys])
                 for each in items:
@@ -72,9 +72,20 @@ class _DigestWalk:
     def _range(self, length: int) -> tuple[int, int]:
         return length * self._part // self._parts, length * (self._part + 1) // self._parts
 
+    def _add_range(self, items: Any) -> None:
+        """Add this part's range of some items. To skip an item costs a fifth of it, so begin at the nearer end."""
+        start, end = self._range(len(items))
+        behind = len(items) - end
+        self._add_all(
+            islice(items, start, end) if start <= behind else islice(reversed(items), behind, len(items) - start)
+        )
+
     def _add_all(self, values: Iterable[Any]) -> None:
         remaining = iter(values)
         while block := list(islice(remaining, BLOCK_ITEMS)):
+            kind = block[0].__class__
+            if field_names(kind) and {kind}.issuperset(map(type, block)):  # saves a Python call for each object
+                block = list(map(_plainer_of(kind), block))
             self.checksum = crc32c(self._pack(block), self.checksum)
 
 
@@ -89,7 +100,9 @@ def _plainer_of(kind: Any) -> Callable[[Any], Any]:
         return _unordered
     if issubclass(kind, msgspec.Struct):
         return msgspec.structs.astuple
-    if dataclasses.is_dataclass(kind) or field_names(kind):
+    if dataclasses.is_dataclass(kind) and (names := field_names(kind)):
+        return operator.attrgetter(*names)
+    if field_names(kind):
         return fields_in
     return list if kind is deque else dumps
 

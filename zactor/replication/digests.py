@@ -9,7 +9,7 @@ passed: half of that for periods, a quarter for quiet moments, a quarter for sna
 an election might begin is not called again.
 
 A typed machine reads its state for a digest. So each of its digests covers only the part that the log's time names, and
-they may take 4.5 % of the time.
+they may take up to 5 % of the time.
 """
 
 from __future__ import annotations
@@ -46,11 +46,12 @@ PERIOD_NS_MIN = 1 << 30
 PAUSES = {"period": 200, "quiet": 400, "snapshot": 400}
 """By occasion: the pause after a digest, as a multiple of its cost. 1/200 + 1/400 + 1/400 = 1 %."""
 
-PART_PAUSES = {"period": 24, "quiet": 24, "snapshot": 400}
-"""The same for a typed machine. A group is either busy or quiet, so the first two share their pause."""
+PERIOD_COSTS = 256
+"""A period is at least this multiple of the cost. So the pause is over when the next period begins."""
 
-PERIOD_PAUSES = 1.28
-"""A period is at least this multiple of its pause. So the pause is over when the next period begins."""
+PART_PAUSES = {"period": 16, "quiet": 20, "snapshot": 400}
+PART_PERIOD_COSTS = 22
+"""The same for a typed machine. A group is either busy or quiet, so those two occasions share their pause."""
 
 SLOW_SHARE = 4
 """Two digests in a row that take this part of the election timeout are too slow; so is one that takes all of it."""
@@ -171,10 +172,13 @@ class Digests:
         return measured
 
     def _take(self, occasion: str, index: int, time_ns: int) -> None:
-        """Take the digest of the present state. For a typed machine, take that of the part for the log's `time_ns`."""
+        """Take a digest of the present state, unless it has all. The parts begin with that of the log's `time_ns`."""
         applied = self._service.applied
-        part = time_ns // PERIOD_NS_MIN % Adapter.DIGEST_PARTS if self._is_typed else 0
-        if not applied or any(each.subject == (applied, part) for each in self.comparison.own.digests):
+        count = Adapter.DIGEST_PARTS if self._is_typed else 1
+        taken = [each.part for each in self.comparison.own.digests if each.applied == applied]
+        parts = ((time_ns // PERIOD_NS_MIN + step) % count for step in range(count))
+        part = next(parts if occasion == "period" else (each for each in parts if each not in taken), None)
+        if not applied or part is None or part in taken:
             return
         if self.comparison.is_unstable or not self._roster.refs:
             return
@@ -185,7 +189,7 @@ class Digests:
     def _on_period(self, index: int, time_ns: int) -> int:
         """Take a digest before the entry `index`, whose time begins a period. Return the start of the next period."""
         self._take("period", index - 1, time_ns)
-        least_ns = int(PERIOD_PAUSES * self._pauses["period"] * self._cost_ns)
+        least_ns = (PART_PERIOD_COSTS if self._is_typed else PERIOD_COSTS) * self._cost_ns
         period_ns = max(PERIOD_NS_MIN, 1 << least_ns.bit_length())
         return NEVER_NS if self.too_slow else (time_ns // period_ns + 1) * period_ns
 
@@ -206,7 +210,7 @@ class Digests:
             return
         service = self._service
         if service.applied == self._looked_applied:
-            self._take("quiet", service.applied_index, service.time_now_ns())
+            self._take("quiet", service.applied_index, service.time_ns)
         self._looked_applied = service.applied
         comparison = self.comparison
         was_unstable = comparison.is_unstable

@@ -96,7 +96,7 @@ class Service:
         self._stamps_time = getattr_static(machine, "takes_early_entries", False) is True
         self._is_stamping = False  # an empty change with the time is on its way
         if isinstance(machine, ShowsLogTime):
-            machine.show_log_time_by(self.time_now_ns)
+            machine.show_log_time_by(self._time_now_ns)
 
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two turns."""
@@ -305,8 +305,7 @@ class Service:
             due_ns = min(due_ns, now_ns + left_ns + left_ns // (DRAWN - 1))
         return max(due_ns, self._actor.now_ns() + self._actor.heartbeat)
 
-    def time_now_ns(self) -> int:
-        """Return the time that the log's clock has reached."""
+    def _time_now_ns(self) -> int:
         return self._clock.peek(self._actor.now_ns())
 
     # --- applying
