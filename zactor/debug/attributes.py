@@ -37,14 +37,9 @@ NAMES_SHOWN = 30
 """The most names that an error lists."""
 
 
-def machine_watch_of(actor: Any) -> Any:
-    """Return the `MachineWatch` of a peer that runs a user's state machine, or None for any other object."""
-    return actor._cell.machine if isinstance(actor, Actor) else None  # noqa: SLF001
-
-
 def subject_of(actor: Any) -> Any:
     """Return the object whose attributes tools list: the user's machine for a peer of zactor, or else the actor."""
-    watch = machine_watch_of(actor) if is_shipped(type(actor)) else None
+    watch = actor._cell.machine if isinstance(actor, Actor) and is_shipped(type(actor)) else None  # noqa: SLF001
     return actor if watch is None else watch.own
 
 

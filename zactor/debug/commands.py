@@ -15,7 +15,10 @@ import msgspec
 
 from zactor.debug.envelopes import NamedValue, ShownField
 from zactor.debug.plain import arms_of, decoded, decoded_layout, item_layout, stored_for_people
-from zactor.recording.machines import BodyShape, MachineShapes
+from zactor.kernel.cell import Cell
+from zactor.kernel.formats.machine_calls import MachineStep
+from zactor.message import UNDECODABLE, decoder
+from zactor.recording.machines import BodyShape, MachineShapes, shapes_of
 from zactor.recording.values import LostValue
 from zactor.values.secret import hidden
 
@@ -265,3 +268,39 @@ def opened_answer(answer: Any, machine: MachineShapes) -> Any:
     if isinstance(answer, list):
         return [opened(each, machine.answers) for each in answer]
     return opened(answer, machine.answers)
+
+
+# --- messages for a peer of this process, or of this simulation, which runs a user's machine
+_QUERY = "replication.Query"
+STEP_WIRES = ("replication.Submit", _QUERY)
+
+
+def step_in(cell: Cell | None, message: Any) -> MachineStep | None:
+    """Return the call that a message asks of the machine in `cell`. None for any other message, or any other cell."""
+    if cell is None or cell.machine is None or getattr(message, "wire", "") not in STEP_WIRES:
+        return None
+    if message.wire == _QUERY:
+        return MachineStep(cell.machine.own, [message.body], [], is_query=True)
+    return MachineStep(cell.machine.own, message.bodies, [(message.session, message.sequence)], is_query=False)
+
+
+def opened_step(step: MachineStep) -> list[Any]:
+    """Return the commands or the query of a call."""
+    shapes = shapes_of(step.machine.__class__)
+    return [opened(body, shapes.queries if step.is_query else shapes.commands) for body in step.bodies]
+
+
+def command_names(cell: Cell | None, message: Any) -> list[str]:
+    """Return the names of the commands or the query that a message has for the machine in `cell`."""
+    step = step_in(cell, message)
+    return [] if step is None else [name for each in opened_step(step) if (name := name_of(each))]
+
+
+def encoded_command_names(cell: Cell | None, wire: str, body: Any) -> list[str]:
+    """Do `command_names` for a message on its way."""
+    if cell is None or cell.machine is None or wire not in STEP_WIRES:
+        return []
+    try:
+        return command_names(cell, decoder(cell.wires[wire].message)(body))
+    except (*UNDECODABLE, KeyError):  # the receiver refuses the message, with the reason
+        return []

@@ -9,19 +9,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from zactor.debug.commands import name_of, opened
+from zactor.debug.commands import name_of, opened, opened_step, step_in
 from zactor.debug.formatting import text_of_value
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.formats.machine_calls import MachineStep
-from zactor.message import UNDECODABLE, decoder
 from zactor.recording.machines import function_for, place_of_method, shapes_of
 from zactor.values.phrases import cut_after
 
 COMMANDS_SHOWN = 3
 COMMAND_LENGTH_MAX = 200
-
-_SUBMIT = "replication.Submit"
-_QUERY = "replication.Query"
 
 
 class ShownStep:
@@ -30,10 +26,8 @@ class ShownStep:
     def __init__(self, step: MachineStep) -> None:
         kind = step.machine.__class__
         self._shapes = shapes_of(kind)
-        shape = self._shapes.queries if step.is_query else self._shapes.commands
-        self._commands = [opened(body, shape) for body in step.bodies]
-        self.names = [name_of(each) for each in self._commands]
-        functions = {function_for(kind, name, is_query=step.is_query) for name in self.names}
+        self._commands = opened_step(step)
+        functions = {function_for(kind, name_of(each), is_query=step.is_query) for each in self._commands}
         self.function = functions.pop() if len(functions) == 1 else None
         self.place = place_of_method(self.function)
 
@@ -49,31 +43,6 @@ class ShownStep:
 
 def _listed(values: Iterable[Any]) -> str:
     return ", ".join(cut_after(text_of_value(each), COMMAND_LENGTH_MAX) for each in values)
-
-
-def step_in(cell: Cell | None, message: Any) -> MachineStep | None:
-    """Return the call that a message asks of the machine in `cell`. None for any other message, or any other cell."""
-    if cell is None or cell.machine is None or getattr(message, "wire", "") not in (_SUBMIT, _QUERY):
-        return None
-    if message.wire == _QUERY:
-        return MachineStep(cell.machine.own, [message.body], [], is_query=True)
-    return MachineStep(cell.machine.own, message.bodies, [(message.session, message.sequence)], is_query=False)
-
-
-def command_names(cell: Cell | None, message: Any) -> list[str]:
-    """Return the names of the commands or the query that a message has for the machine in `cell`."""
-    step = step_in(cell, message)
-    return [] if step is None else [name for name in ShownStep(step).names if name]
-
-
-def encoded_command_names(cell: Cell | None, wire: str, body: Any) -> list[str]:
-    """Do `command_names` for a message on its way."""
-    if cell is None or cell.machine is None or wire not in (_SUBMIT, _QUERY):
-        return []
-    try:
-        return command_names(cell, decoder(cell.wires[wire].message)(body))
-    except (*UNDECODABLE, KeyError):  # the receiver refuses the message, with the reason
-        return []
 
 
 class StepSources:

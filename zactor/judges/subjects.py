@@ -14,9 +14,7 @@ from msgspec.structs import replace
 from zactor.account.expectations import Expectations
 from zactor.account.troubles import Trouble, node_of, unchecked
 from zactor.actor import Actor
-from zactor.debug.attributes import machine_watch_of
 from zactor.errors import is_own_module
-from zactor.machines.machine import Machine
 from zactor.plugins import registry
 from zactor.seams.seam import Seam
 from zactor.values.text import did_you_mean
@@ -63,7 +61,9 @@ def about(*kinds: type | str) -> Callable[[T], T]:
 
 
 def _has_objects_to_see(kind: object) -> bool:
-    return isinstance(kind, type) and (issubclass(kind, Actor | Machine) or hasattr(kind, "apply"))
+    return isinstance(kind, type) and (
+        issubclass(kind, Actor) or hasattr(kind, "__zactor_calls__") or hasattr(kind, "apply")
+    )
 
 
 class RunningActors(dict[str, Actor]):
@@ -107,7 +107,7 @@ class RunningActors(dict[str, Actor]):
         You must only read these objects. A peer may lag behind the others, so compare two machines only if their peers
         have the same `applied`. Left out are a machine that has halted, and a `Machine` that has no attributes yet.
         """
-        watches = {name: machine_watch_of(actor) for name, actor in self.items()}
+        watches = {name: _cell_of(actor).machine for name, actor in self.items()}
         return {name: each.own for name, each in watches.items() if each and each.has_state}
 
 
@@ -134,7 +134,7 @@ class SubjectWatch:
             self._watched.append(watched)
 
     def _entities_of(self, actors: RunningActors) -> Mapping[str, Actor]:
-        cells = [each._cell for each in actors.values() if _is_blank(each)]
+        cells = [_cell_of(each) for each in actors.values() if _is_blank(each)]
         if not cells:
             return {}
         if self._read_entities is None:
@@ -207,6 +207,10 @@ class _WatchedInvariant:
         return Trouble(sort="unchecked", kind=subject, what=f"{subject} {what}", allow=allow, detail=detail)
 
 
+def _cell_of(actor: Actor) -> Cell:
+    return actor._cell
+
+
 def _is_blank(actor: Actor) -> bool:
     """Return whether an object only stands for a process of a user's node with keys or copies."""
-    return actor._cell.sharding is not None and not is_own_module(type(actor).__module__)
+    return _cell_of(actor).sharding is not None and not is_own_module(type(actor).__module__)

@@ -15,7 +15,8 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Down, LinkChanged, Up
-from zactor.debug.machine_steps import ShownStep, step_in
+from zactor.debug.commands import step_in
+from zactor.debug.machine_steps import ShownStep
 from zactor.debug.shown import kind_of, own_message, text_of, unpacked
 from zactor.kernel.actors.timing import keeps_shards
 from zactor.kernel.addresses import WhoLeads, place_in

@@ -21,9 +21,9 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from zactor.actor import Actor
-from zactor.debug.commands import NO_MACHINE, command_form
+from zactor.debug.commands import NO_MACHINE, command_form, step_in
 from zactor.debug.formatting import Contents
-from zactor.debug.machine_steps import ShownStep, step_in
+from zactor.debug.machine_steps import ShownStep
 from zactor.debug.shown import TEXT_LENGTH_MAX, own_message, text_of
 from zactor.errors import AskTimeout, ConnectionLost, UserError
 from zactor.kernel.addresses import place_in

@@ -17,8 +17,7 @@ from msgspec import Raw
 from msgspec.structs import astuple
 
 from zactor.clocks.hlc import merge
-from zactor.debug.formatting import CARRIERS
-from zactor.debug.machine_steps import command_names
+from zactor.debug.commands import STEP_WIRES, command_names
 from zactor.debug.packet_texts import NAMED_PACKETS
 from zactor.kernel.cell import Mail, Wait, asking
 from zactor.kernel.connections.lane import Lane
@@ -129,7 +128,7 @@ class LightLink(PeerLink):
             name = message.name or name
             if getattr(current.message, "wire", "") in NAMED_PACKETS:
                 cause_name = current.message.name or cause_name
-        elif name in CARRIERS:
+        elif name in STEP_WIRES:
             name = next(iter(command_names(self.world.sim.cell_in(self.process, target), message)), name)
         cue = (cause_name, name, current.sender == target, shape)
         self._letters.append(((kind, target, sender), letter, cue))

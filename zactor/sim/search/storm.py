@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zactor.debug.machine_steps import encoded_command_names
+from zactor.debug.commands import encoded_command_names
 from zactor.debug.packet_texts import name_in
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import decode_frame
