@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.nodes.raft.ledger import Ledger
+from zactor.kernel.hooks import OwnerHooks
 from zactor.replication.batches import decode_batch, encode_batch
 from zactor.replication.driver import CoreDriver
 from zactor.replication.identity import PeerMemory
@@ -32,7 +33,8 @@ class Leader:
     core = SimpleNamespace(leadership=1)
     after = staticmethod(ignore)
     on_events = staticmethod(ignore)
-    _cell = SimpleNamespace(name="kv/0", witness=None)
+    _kernel = SimpleNamespace(hooks=OwnerHooks(), now_ns=0, world=SimpleNamespace(now_ns=int))
+    _cell = SimpleNamespace(name="kv/0", witness=None, kernel=_kernel)
     log = SimpleNamespace(error=ignore)
     _member_parts = SimpleNamespace(identity_file=SimpleNamespace(known=PeerMemory(1)), disk_space=None, roster=None)
 

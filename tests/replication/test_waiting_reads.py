@@ -26,6 +26,7 @@ class Member:
 
     has_group = True
     origin = 0
+    watch = None
     election_timeout = 10**9
     ref = SimpleNamespace(name="kv/0")
 
