@@ -36,6 +36,7 @@ class Copy:
         self.rests: list[int] = []
         self.table = RowTable(lambda *_place: None)
         self.storage = SimpleNamespace(reader=lambda _file: None, table=self.table)
+        self._cell = SimpleNamespace()
         self.records = RecordService(self, self.kernel, self.storage, self.rests.append)
         self.room = 99
 
