@@ -5,11 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from zactor.debug.formatting import Contents
 from zactor.debug.request.sentences import message_text
-from zactor.debug.trace import Hop
+from zactor.debug.run_message import RunMessage
 from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Ref, encode
 from zactor.recording.scan import RecordingFacts
@@ -21,9 +19,9 @@ class Join(Message[None]):
 
 
 def test_refs_and_paths_are_shown_like_other_fields() -> None:
-    body = msgspec.Raw(encode(Join(member=Ref("store/0"), folder=Path("new"))))
-    hop = Hop(1, 0, 1, Join.wire, "caller", "store", body)
+    body = encode(Join(member=Ref("store/0"), folder=Path("new")))
+    message = RunMessage(1, 0, 1, Join.wire, "caller", "store", body=body)
     contents = Contents()
     contents.add(RecordingFacts(layouts={Join.wire: layout_of(Join)}))
 
-    assert message_text(hop, contents) == 'Join(member="store/0", folder="new")'
+    assert message_text(message, contents) == 'Join(member="store/0", folder="new")'

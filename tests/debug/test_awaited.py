@@ -234,7 +234,9 @@ def test_the_viewer_marks_an_answer_that_came_too_late(tmp_path):
         ask_within(run, Worker.burn(), share * DELAY_S)
         run.virtual.run(seconds=1)
 
-    assert RunFolder(tmp_path).endings == {0: "FAILED: no answer before its deadline"}
+    late, in_time = map(RunFolder(tmp_path).messages.ending_of, (0, 1))
+    assert late == ("failed", "FAILED: no answer before its deadline; the answer came 150 ms too late")
+    assert in_time == ("answered", "")
 
 
 def test_a_tell_has_no_exact_time_if_an_effect_is_not_recorded(tmp_path):

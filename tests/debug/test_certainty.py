@@ -13,8 +13,8 @@ from tests.debug.test_trace import Recorded
 from zactor import Actor, Message, Ref, Refused, on
 from zactor.debug.log_fields import FieldDifference, FieldReport, LogFieldComparison
 from zactor.debug.replay import Replay
-from zactor.debug.request.model import TracedMessage
 from zactor.debug.request.reading import read_request
+from zactor.debug.run_message import RunMessage
 from zactor.debug.trace import Traces
 from zactor.live.logs import as_logged
 from zactor.recording.file import Mapped, read
@@ -78,7 +78,7 @@ def submitted(folder: Path, *words: str, worker: type[Actor] = Worker, is_asked:
     return run
 
 
-def jobs_in(traces: Traces) -> list[TracedMessage]:
+def jobs_in(traces: Traces) -> list[RunMessage]:
     root = traces.last_of("Submit")
     assert root is not None
     return [each for each in read_request(traces, root, root).messages if each.depth == 1]
@@ -182,9 +182,9 @@ def test_a_message_is_handled_in_the_turn_that_takes_it_and_not_at_its_first_off
 
     *handled, last = jobs_in(run.end())
 
-    times_ns = [job.hop.handled_ns or 0 for job in handled]
+    times_ns = [job.handled_ns or 0 for job in handled]
     assert [round((each - times_ns[0]) / 1e9) for each in times_ns] == [0, 0, 300, 300]
-    assert (last.hop.handled_ns, last.note) == (None, "it was still waiting when the recording ended")
+    assert (last.handled_ns, last.note) == (None, "it was still waiting when the recording ended")
 
 
 def test_the_failure_of_a_batch_is_that_of_all_its_messages(tmp_path: Path) -> None:

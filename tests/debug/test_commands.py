@@ -28,16 +28,12 @@ from zactor.debug.commands import NO_MACHINE, batch_commands, opened, paxos_comm
 from zactor.debug.dead_letters import DeadLetter
 from zactor.debug.diagram_steps import steps_of
 from zactor.debug.formatting import text_of_value
-from zactor.debug.hops import Hop, join_attempts
 from zactor.debug.request.folding import folded
 from zactor.debug.request.listing import requests_in
 from zactor.debug.request.reading import read_request
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
-from zactor.debug.verdicts import MessageFacts, verdict_of
 from zactor.debug.where import WhereCondition
-from zactor.errors import AskTimeout
-from zactor.kernel.addresses import NotServed, NotYet
 from zactor.message import encode, format_id
 from zactor.plugins import registry
 from zactor.recording.file import Mapped
@@ -192,7 +188,7 @@ def test_a_message_goes_before_a_later_command_of_its_name(tmp_path: Path, where
 
     number = traces.last_of("Put", conditions)
 
-    assert read_request(traces, traces.root_of(number), number).subject.hop.wire == wire
+    assert read_request(traces, traces.root_of(number), number).subject.wire == wire
     assert [each.id for each in requests_in(traces, "Put", conditions)] == [number]
 
 
@@ -206,7 +202,7 @@ def test_a_command_is_found_as_it_is_shown_and_its_replication_is_folded(tmp_pat
 
     assert [each.id for each in requests_in(traces, "Put", conditions)] == [number]
     assert traces.last_of("Put", [WhereCondition("key=other")]) is None
-    assert request.subject.hop.wire == Submit.wire
+    assert request.subject.wire == Submit.wire
     assert {part.sort for part in request.parts} >= {"way", "sync"}
     assert folded(request).rows[-1].message is request.subject is not request.messages[-1]
 
@@ -308,24 +304,3 @@ def test_any_bytes_can_be_shown() -> None:
         body[rng.randrange(min(6, len(body)))] = rng.randrange(256)
 
         assert text_of_value(opened(bytes(body), shapes_of(Till).commands))
-
-
-@pytest.mark.parametrize(
-    ("last", "own", "ending"),
-    [
-        (NotYet, "", "no result yet: wait"),
-        (NotServed, "", "redirected: wait"),
-        (NotServed, "late", "AskTimeout: no answer in time"),
-    ],
-)
-def test_an_attempt_that_is_repeated_is_no_failure_until_its_sender_gives_up(
-    last: type[Refused], own: str, ending: str
-) -> None:
-    message = Hop(1, 0, 1, "a.Ask", "clerk", "runs:1", failure=own, error=AskTimeout.wire)
-    attempt = Hop(2, 1, 1, "a.Ask", "clerk", "runs", came=True, place=":1", failure="wait", error=last.wire)
-
-    join_attempts({1: message, 2: attempt})
-
-    assert (
-        verdict_of(MessageFacts("answered", is_ask=True, error=message.error, failure=message.failure)).note == ending
-    )

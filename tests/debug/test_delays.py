@@ -227,7 +227,7 @@ def test_the_time_of_an_unrecorded_node_in_a_recorded_process_is_unknown(tmp_pat
     assert through.reasons[0].span_ns >= DELAY_NS
     assert not direct.is_exact
     assert {each.fate for each in (*through.messages, *direct.messages)} <= {"answered", "handled"}
-    assert [each.node for each in requests_in(run.traces())] == ["a"]
+    assert [(each.node, each.is_exact) for each in requests_in(run.traces())] == [("a", True), ("quiet", False)]
 
 
 def test_an_older_recording_has_no_exact_time():
@@ -250,12 +250,12 @@ def test_the_list_of_an_older_run_says_that_its_times_may_be_too_short(capsys):
 def test_an_attempt_brings_its_request_but_not_the_ticks_of_the_balancer(tmp_path):
     run = PlantedRun(tmp_path, {"a": "p", "b": "q"}, balancer="front")
     whole = run.read(run.work(Plan("front", "sleep")))
-    root, attempt = (each.hop.id for each in whole.messages if each.hop.wire == Work.wire)
+    root, attempt = (each.id for each in whole.messages if each.wire == Work.wire)
 
     request = read_request(run.traces(), root, attempt)
 
-    assert any(each.hop.is_timer for each in whole.messages)
-    assert [each.hop.id for each in request.messages] == [root, attempt]
+    assert any(each.is_timer for each in whole.messages)
+    assert [each.id for each in request.messages] == [root, attempt]
 
 
 @pytest.mark.parametrize(

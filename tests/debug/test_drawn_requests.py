@@ -31,7 +31,7 @@ def faults_of(seed, folder):
     for name, span_ns in (("trace", request.end_ns - request.start_ns), ("list", listed.span_ns)):
         if abs(span_ns - run.outcome.span_ns) > NOTICED_NS:
             yield f"the request took {run.outcome.span_ns // MS} ms, but the {name} says {span_ns // MS} ms"
-    asks = {each.hop.id: each.end_ns - each.start_ns for each in request.messages if each.hop.is_ask}
+    asks = {each.id: each.end_ns - each.start_ns for each in request.messages if each.is_ask}
     for inner in requests_in(traces, "h1"):
         is_own = program.nodes["h1"] == "n0"  # the list does not part the work of one turn
         if inner.span_ns - asks.get(inner.id, inner.span_ns) > NOTICED_NS and not is_own:

@@ -9,7 +9,6 @@ import pytest
 
 from zactor import Actor, Refused, method
 from zactor.debug.formatting import decoded, error_in
-from zactor.debug.hops import Hop, join_attempts
 from zactor.debug.trace import Traces
 from zactor.debug.verdicts import MessageFacts, verdict_of
 from zactor.errors import ActorFailed, AskTimeout
@@ -41,16 +40,6 @@ OTHER = b"x" * 16
 )
 def test_an_error_is_routine_or_a_refusal_or_a_failure(error: str, fate: str) -> None:
     assert verdict_of(MessageFacts("answered", is_ask=True, error=error, failure="why")).fate == fate
-
-
-@pytest.mark.parametrize(("last", "failure", "error"), [("bug", "bug", ActorFailed), ("", "late", AskTimeout)])
-def test_the_real_failure_of_the_last_attempt_replaces_that_of_its_sender(last, failure, error) -> None:
-    message = Hop(1, 0, 1, "a.Ask", "clerk", "runs:1", failure="late", error=AskTimeout.wire)
-    attempt = Hop(2, 1, 1, "a.Ask", "clerk", "runs", came=True, place=":1", failure=last, error=last and error.wire)
-
-    join_attempts({1: message, 2: attempt})
-
-    assert (message.failure, message.error) == (failure, error.wire)
 
 
 def test_an_error_is_read_from_a_frame_and_from_a_recorded_result() -> None:

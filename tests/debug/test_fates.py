@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 import re
 
+import msgspec
 import pytest
 
 from tests.debug.planted import Plan, PlantedRun, Work, Worker
 from zactor.debug.crashes import Reports
 from zactor.debug.diagram_steps import steps_of
 from zactor.debug.request.listing import failed_ones, requests_in
-from zactor.debug.request.reading import running_at_end
+from zactor.debug.request.running import running_at_end
 from zactor.debug.request.sentences import note_of
 from zactor.debug.run import RunFolder
 from zactor.errors import DiskFull
@@ -21,9 +22,10 @@ pytestmark = pytest.mark.costly
 
 
 def drawn_notes(run, traces):
+    (run.folder / "trial.json").write_bytes(msgspec.json.encode(traces.trial or {}))
     whole = RunFolder(run.folder)
     whole.spans.clear()
-    return [step.text for step in steps_of(whole, range(len(whole.messages)), traces) if step.sort == "note"]
+    return [step.text for step in steps_of(whole, range(len(whole.messages))) if step.sort == "note"]
 
 
 def fates(request):

@@ -13,6 +13,7 @@ from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Message, Ref, on
 from zactor.cli.replaycode import Project
 from zactor.debug.replay import Replay
+from zactor.debug.request.tree import RequestTree
 from zactor.debug.requests import RequestMessages
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
@@ -155,9 +156,9 @@ def test_each_message_of_a_burst_is_found_by_its_fields_and_by_its_id(tmp_path: 
         found = last(traces, "Job", f"number={number}")
         assert found == last(traces, "Job", f"parts.sku=p{number}", f"number={number}")
         assert traces.root_of(found) == last(traces, "Begin")
-        hop = traces.tree(last(traces, "Begin"), found)[found]
-        assert (hop.target, hop.dead_letter) == ("worker", "")
-        assert traces.contents.values(hop.wire, hop.encoded_body()) == {
+        job = RequestTree(traces, last(traces, "Begin"), found).asked
+        assert (job.target, job.dead_letter) == ("worker", "")
+        assert traces.contents.values(job.kind, job.body) == {
             "number": number,
             "parts": [{"sku": f"p{number}"}],
         }
@@ -184,7 +185,7 @@ def test_the_events_of_a_part_of_a_request_are_found_over_messages_that_logged_n
         return [event.get("number", event["event"]) for event in events if request.has(event)]
 
     assert shown(begin) == ["begun", 0, 1, 2]
-    assert shown(traces.tree(begin)[begin].effects[1].id) == ["begun", 1]
+    assert shown(RequestTree(traces, begin, begin).top.effects[1].id) == ["begun", 1]
     for path in tmp_path.glob("*.rec"):
         path.unlink()
     assert shown(begin) == ["begun", 0, 1, 2]
@@ -235,10 +236,10 @@ def orders(tmp_path: Path, request: pytest.FixtureRequest) -> Traces:
 
 def test_timers_and_messages_of_durable_actors_have_their_types_and_fields(orders: Traces, tmp_path: Path) -> None:
     begin = last(orders, "Begin")
-    (timer,) = orders.tree(begin)[begin].effects
+    (timer,) = RequestTree(orders, begin, begin).top.effects
 
     assert (timer.id, timer.is_timer) == (last(orders, "Expire", "order=17"), True)
-    assert [hop.id for hop in timer.effects] == [last(orders, "Settle", "sold=true")]
+    assert [each.id for each in timer.effects] == [last(orders, "Settle", "sold=true")]
     messages = RunFolder(tmp_path).messages
     texts = ["Begin(count=0)", "Expire(order=17)", "Settle(sold=true)"]
     assert [messages.text(row) for row in range(len(messages))] == texts

@@ -8,11 +8,12 @@ import msgspec
 import pytest
 
 from zactor import Actor, Message, on
-from zactor.debug import trace
+from zactor.debug.request import tree
 from zactor.debug.request.folding import CAUSES_SHOWN, folded, unfolded
-from zactor.debug.request.model import TracedMessage, TracedRequest
+from zactor.debug.request.model import TracedRequest
 from zactor.debug.request.reading import read_request
-from zactor.debug.trace import Hop, Traces
+from zactor.debug.run_message import RunMessage
+from zactor.debug.trace import Traces
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
@@ -36,9 +37,9 @@ class Clock(Actor):
             self.after(1, Tick(left=message.left - 1) if message.left else Alarm())
 
 
-@pytest.mark.parametrize("limit", [100, trace.MESSAGES_MAX])
+@pytest.mark.parametrize("limit", [100, tree.MESSAGES_MAX])
 def test_a_timer_that_arms_itself_is_one_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: int) -> None:
-    monkeypatch.setattr(trace, "MESSAGES_MAX", limit)
+    monkeypatch.setattr(tree, "MESSAGES_MAX", limit)
     virtual = Virtual()
     kernel = virtual.add("p")
     kernel.life.add("clock", Clock)
@@ -51,27 +52,29 @@ def test_a_timer_that_arms_itself_is_one_row(tmp_path: Path, monkeypatch: pytest
 
     rows = unfolded(read_request(traces, traces.root_of(number) or 0, number)).rows
 
-    assert [(row.message.hop.wire, row.times) for row in rows] == [(Tick.wire, 2677), (Alarm.wire, 1)]
+    assert [(row.message.wire, row.times) for row in rows] == [(Tick.wire, 2677), (Alarm.wire, 1)]
 
 
 def chain(count: int, asked: int, *, is_timer: bool) -> TracedRequest:
-    hops = [Hop(number, number - 1, 0, "Ping", "a", "a", is_timer=is_timer) for number in range(count)]
-    messages = [TracedMessage(hop, hop.id, "handled") for hop in hops]
+    messages = [
+        RunMessage(number, number - 1, 0, "Ping", "a", "a", "handled", is_timer=is_timer, depth=number)
+        for number in range(count)
+    ]
     return TracedRequest(messages, messages[asked], asked, 0, 0, [], [], [])
 
 
 def test_of_thousands_of_other_causes_the_first_and_the_last_are_shown() -> None:
     rows, folds = msgspec.structs.astuple(unfolded(chain(3000, 2999, is_timer=False)))
 
-    assert [row.message.hop.id for row in rows] == [0, *range(2999 - CAUSES_SHOWN, 3000)]
+    assert [row.message.id for row in rows] == [0, *range(2999 - CAUSES_SHOWN, 3000)]
     assert folds == {"causes": 3000 - len(rows)}
 
 
 def test_folding_hides_neither_the_asked_tick_nor_a_loss() -> None:
     request = chain(100, 30, is_timer=True)
-    request.messages.insert(61, TracedMessage(Hop(500, 60, 0, "Note", "a", "b"), 61, "lost"))
+    request.messages.insert(61, RunMessage(500, 60, 0, "Note", "a", "b", "lost", depth=61))
 
-    assert [(row.message.hop.id, row.times) for row in folded(request).rows] == [
+    assert [(row.message.id, row.times) for row in folded(request).rows] == [
         (29, 30),
         (30, 1),
         (60, 30),

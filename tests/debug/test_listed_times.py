@@ -94,7 +94,7 @@ def test_the_list_counts_refusals_and_times_only_requests_with_an_end(tmp_path, 
         run.work(Plan("a", step))
     listed = requests_in(run.traces())
     listed[-1].is_exact = False
-    monkeypatch.setattr(command, "requests_in", lambda _traces: listed)
+    monkeypatch.setattr(command, "requests_in", lambda _traces, **_: listed)
 
     command._list_kinds(run.traces(), "folded")
 

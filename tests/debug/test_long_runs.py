@@ -11,12 +11,12 @@ import pytest
 from tests.debug import planted
 from tests.debug.planted import Plan, PlantedRun, Worker
 from zactor import method
-from zactor.debug import large_trees, run_search, trace
-from zactor.debug.request import turns
+from zactor.debug import run_search
+from zactor.debug.request import tree, turns
 from zactor.debug.request.listing import requests_in
 from zactor.debug.runlog import log_since
 from zactor.debug.trace import Traces
-from zactor.recording import search
+from zactor.recording import scan, search
 from zactor.recording.file import Mapped
 
 pytestmark = pytest.mark.costly
@@ -89,7 +89,7 @@ def test_the_borders_of_segments_change_no_request(make_run, monkeypatch, ahead_
 
     requests = [run.read(number, traces) for number in numbers]
 
-    assert [[(each.fate, each.hop.came) for each in request.messages] for request in requests] == [
+    assert [[(each.fate, bool(each.process)) for each in request.messages] for request in requests] == [
         [("answered", True)] * 3
     ] * 20
     assert {request.reasons[0].part.sort for request in requests} == {"sleep"}
@@ -151,9 +151,9 @@ def test_a_window_has_its_requests_and_names_the_processes_that_its_budget_cuts_
 
 @pytest.mark.parametrize("is_compiled", [True, False])
 def test_a_loop_of_very_many_messages_says_what_is_left_out(make_run, monkeypatch, is_compiled):
-    monkeypatch.setattr(trace, "MESSAGES_MAX", 50)
+    monkeypatch.setattr(tree, "MESSAGES_MAX", 50)
     if not is_compiled:
-        monkeypatch.setattr(large_trees, "compiled", lambda: None)
+        monkeypatch.setattr(scan, "compiled", lambda: None)
     monkeypatch.setattr(turns, "RECORDS_MAX", 330)  # less than lie between the first message and the last
     run = make_run()
     number = told(run, Player.bounce(left=399))
@@ -161,24 +161,24 @@ def test_a_loop_of_very_many_messages_says_what_is_left_out(make_run, monkeypatc
 
     first = run.read(number, traces)
     assert (len(first.messages), first.is_exact) == (50, False)
-    assert traces.left_out_kinds == Counter({("bounce", "a"): 175, ("bounce", "b"): 175})
+    assert first.left_out == Counter({("bounce", "a"): 175, ("bounce", "b"): 175})
     last = run.read(traces.last_of("bounce"), traces)
     assert {(each.fate, each.end_ns is None) for each in last.messages} == {("handled", False)}
-    assert (last.messages[0].hop.id, len(last.messages), traces.left_out, last.is_exact) == (number, 20, 380, True)
+    assert (last.messages[0].id, len(last.messages), last.left_out.total(), last.is_exact) == (number, 20, 380, True)
 
 
 @pytest.mark.parametrize("is_compiled", [True, False])
 def test_a_request_with_long_runs_of_messages_keeps_its_answer(make_run, monkeypatch, is_compiled):
-    monkeypatch.setattr(trace, "MESSAGES_MAX", 50)
+    monkeypatch.setattr(tree, "MESSAGES_MAX", 50)
     if not is_compiled:
-        monkeypatch.setattr(large_trees, "compiled", lambda: None)
+        monkeypatch.setattr(scan, "compiled", lambda: None)
     run = make_run(segment_bytes=1 << 16)
     number = run.ask("a", Player.spread(count=200))
     traces = run.traces()
 
     request = run.read(number, traces)
 
-    assert (request.subject.answer, len(request.messages), traces.left_out) == ("200", 50, 352)
+    assert (request.subject.answer, len(request.messages), request.left_out.total()) == ("200", 50, 352)
     assert {each.fate for each in request.messages[1:]} == {"handled"}
 
 

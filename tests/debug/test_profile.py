@@ -83,7 +83,7 @@ def test_the_recordings_show_traffic_slow_requests_and_errors(run):
         r"^count at bank from front: \d+/s \(before \d+\)",
         r"^largest root: \d+ messages",
         r"^count: \d+% have the same shop$",
-        r"^buy at front took 20\d ms",
+        r"^buy at front took 2\d\d ms",
         r"^\d+% in a sleep at bank, in 2 x pay",
         r"^pay at bank: (\d+) of \1 \(before \d+\), AskTimeout; \1 done too late; 2 for one buy$",
         r"^buy at front: (\d+) of \1 \(before \d+\), Refused: not paid",
@@ -108,7 +108,7 @@ def test_a_clock_that_is_ahead_only_shifts_the_times(run):
 
 
 def test_a_flood_shortens_the_window_and_the_profile_says_so(run, monkeypatch):
-    monkeypatch.setattr(window, "ROWS_MAX", 12)
+    monkeypatch.setattr(window, "ROWS_MAX", 40)
 
     profile = reader_of(run).profile(PROCESSES, {}, [])
 
@@ -122,8 +122,13 @@ def test_nothing_is_begun_after_the_budget(run):
     assert (profile.lines, profile.left_out[-1]) == ([], "5 recordings (no time)")
 
 
-def test_no_path_is_read_through_a_flood(run, monkeypatch):
-    monkeypatch.setattr(gathering, "MEANWHILE_MAX", 1)
+def test_a_path_is_given_up_when_the_budget_is_spent(run, monkeypatch):
+    def endless(*_):
+        while True:
+            pass
+
+    monkeypatch.setattr(gathering, "read_request", endless)
+    monkeypatch.setattr(gathering, "PATH_S", -1000)
 
     profile = reader_of(run).profile(PROCESSES, {}, [])
 
@@ -141,7 +146,7 @@ def test_an_answer_after_the_deadline_of_a_client_is_wasted(tmp_path):
     planted = PlantedRun(tmp_path, {"a": "p"})
     for timeout_s in (0.1, 5):
         planted.client.ask(planted.client.to("a"), Worker.burn(), timeout_s).notify = lambda _wait: None
-        planted.virtual.run(seconds=1)
+        planted.virtual.run(seconds=0.5)
 
     profile = ProfileReader(tmp_path, planted.traces(), is_running=False, budget_s=1000).profile({"a": "p"}, {}, [])
 

@@ -6,10 +6,11 @@ import pytest
 
 from zactor.debug.formatting import Contents
 from zactor.debug.profile import messages, resources, signals
-from zactor.debug.profile.model import ProfileLine, ProfileSpan, RunProfile, WindowMessage
+from zactor.debug.profile.model import ProfileLine, ProfileSpan, RunProfile
 from zactor.debug.profile.screen import profile_lines
 from zactor.debug.profile.window import window_of
 from zactor.debug.request.model import DelayReason, PathPart
+from zactor.debug.run_message import RunMessage
 from zactor.kernel.formats.work import ActorActivity, PublicationReport, TimerReport
 from zactor.recording.vitals import AttributeLength, VitalSigns
 
@@ -22,8 +23,12 @@ BEFORE, NOW = 1050 * S, 1120 * S
 _ids = itertools.count(1)
 
 
-def sent(name, target, count=1, at_ns=NOW, cause=0, **fields):
-    return [WindowMessage(next(_ids), cause, at_ns, "front", target, name, **fields) for _ in range(count)]
+def sent(name, target, count=1, at_ns=NOW, cause=0, sender="front", span_ns=None, error="", error_text="", **fields):
+    fate = "failed" if error else "answered"
+    fields |= {"start_ns": at_ns, "end_ns": span_ns and at_ns + span_ns, "error": error, "failure": error_text}
+    return [
+        RunMessage(next(_ids), cause, 0, fields.pop("kind", name), sender, target, fate, **fields) for _ in range(count)
+    ]
 
 
 def window(*groups, since_ns=None):
@@ -120,7 +125,7 @@ def test_the_origin_of_an_error_comes_before_those_that_pass_it_on():
 
 
 def test_a_sender_has_only_its_own_share_of_a_stream():
-    others = [WindowMessage(next(_ids), 0, NOW, "other", "kv", "get", error="Refused") for _ in range(50)]
+    others = sent("get", "kv", 50, sender="other", error="Refused")
     found = window(sent("get", "kv", 100, span_ns=MS), others)
 
     assert messages.node_lines(found, "front") == ["to kv, get: 2/s (before 0), median 1.0 ms, slowest 1.0 ms"]

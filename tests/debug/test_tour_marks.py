@@ -12,11 +12,8 @@ import pytest
 from tests.cli.transcript import Place
 from tests.support.ports import free_port
 from zactor.debug.formatting import short_name
-from zactor.debug.messages import REFUSED
-from zactor.debug.request.model import TracedMessage
 from zactor.debug.request.reading import read_request
 from zactor.debug.run import RunFolder
-from zactor.debug.trace import Traces
 
 pytestmark = pytest.mark.extra
 
@@ -52,29 +49,28 @@ def marks_in(folder: Path, *, down_ns: int | None) -> list[object]:
 
     From `down_ns` on, a message that a protocol repeats may really be dropped, since its receiver has stopped first.
     """
-    run = RunFolder(folder)
+    run = RunFolder(folder, is_running=down_ns is None)
     messages = run.messages
-    traces = Traces(list(folder.glob("*.rec")), is_running=down_ns is None)
+    traces = run.traces
     marks: list[object] = []
     traced: Counter[str] = Counter()
     for row in range(len(messages)):
-        is_cut_off = down_ns is not None and messages.sent[row] >= down_ns and row not in run.endings
-        if (run.ending(row) and not is_cut_off) or messages.flags[row] & REFUSED:
-            marks.append((messages.text(row), run.ending(row), messages.answer(row)))
+        outcome, text = messages.ending_of(row)
+        if _is_mark(outcome, messages.sent.item(row), down_ns):
+            marks.append((messages.text(row), text, messages.answer(row)))
         name = short_name(messages.names[messages.kind[row]])
         root = traces.root_of(messages.id.item(row)) if _is_request(run, row) and traced[name] < TRACED_MAX else None
         if root is not None:
             traced[name] += 1
             request = read_request(traces, root, messages.id.item(row))
-            marks += [(each.hop.wire, each.note) for each in request.messages if _has_mark(each, down_ns)]
+            marks += [(each.wire, each.note) for each in request.messages if _is_mark(each.fate, each.sent_ns, down_ns)]
     assert {"Publish", "Read", "Submit", "Approve", "Articles", "Count", "Query", "GetResult"} <= traced.keys()
     return marks
 
 
-def _has_mark(message: TracedMessage, down_ns: int | None) -> bool:
-    hop = message.hop
-    is_cut_off = down_ns is not None and hop.sent_ns is not None and hop.sent_ns >= down_ns
-    return message.fate in ("failed", "refused", "crashed") or (message.fate == "lost" and not is_cut_off)
+def _is_mark(fate: str, sent_ns: int | None, down_ns: int | None) -> bool:
+    is_cut_off = down_ns is not None and sent_ns is not None and sent_ns >= down_ns
+    return fate in ("failed", "refused", "crashed") or (fate == "lost" and not is_cut_off)
 
 
 def _is_request(run: RunFolder, row: int) -> bool:

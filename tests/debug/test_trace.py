@@ -11,7 +11,9 @@ import pytest
 
 from zactor.actor import Actor, on
 from zactor.debug.request.reading import read_request
-from zactor.debug.trace import Hop, Traces
+from zactor.debug.request.tree import RequestTree
+from zactor.debug.run_message import RunMessage
+from zactor.debug.trace import Traces
 from zactor.debug.verdicts import BAD_FATES
 from zactor.message import Message, Opaque, Ref, Refs
 from zactor.recording.file import Mapped
@@ -117,18 +119,17 @@ def drawn(traces: Traces, name: str) -> list[str]:
     assert root is not None
     lines = []
     for message in read_request(traces, root, root).messages:
-        hop = message.hop
-        ending = f" {hop.failure or message.note}" if message.fate in (*BAD_FATES, "refused") else ""
-        lines.append(f"{'  ' * message.depth}{hop.wire.rpartition('.')[2]} {hop.target}{ending}")
+        ending = f" {message.failure or message.note}" if message.fate in (*BAD_FATES, "refused") else ""
+        lines.append(f"{'  ' * message.depth}{message.name} {message.target}{ending}")
     return lines
 
 
-def flat(traces: Traces, name: str) -> list[Hop]:
+def flat(traces: Traces, name: str) -> list[RunMessage]:
     number = traces.last_of(name)
     assert number is not None
     root = traces.root_of(number)
     assert root is not None
-    return sorted(traces.tree(root).values(), key=lambda hop: hop.id)
+    return sorted(read_request(traces, root, root).messages, key=lambda each: each.id)
 
 
 @pytest.mark.parametrize("processes", [("a", "b"), ("a",)])
@@ -145,10 +146,10 @@ def test_causes_and_effects_make_a_tree_within_a_process_and_across(tmp_path: Pa
     expected = ["Say a", "  Say b", *["  Whisper b"] * 20, "  Later a", "    Whisper b"]
     assert drawn(traces, "Say") == expected
     assert drawn(traces, "Later") == expected
-    hops = flat(traces, "Later")
-    assert all(hop.handled_ns is not None and hop.came for hop in hops)
-    assert [hop.process for hop in hops if hop.target == "b"] == [processes[-1]] * 22
-    (inner,) = [hop for hop in hops if hop.wire.endswith("Say") and hop.target == "b"]
+    messages = flat(traces, "Later")
+    assert all(each.handled_ns is not None for each in messages)
+    assert [each.process for each in messages if each.target == "b"] == [processes[-1]] * 22
+    (inner,) = [each for each in messages if each.wire.endswith("Say") and each.target == "b"]
     assert inner.answered_ns is not None
     assert inner.handled_ns is not None
     assert inner.answered_ns >= inner.handled_ns
@@ -162,16 +163,16 @@ def test_times_have_no_effect_before_its_cause(tmp_path: Path) -> None:
     run.begin().say("a", Say(word="hi"))
     run.virtual.run(seconds=3.0)
 
-    hops = {hop.id: hop for hop in flat(run.end(), "Say")}
-    assert len(hops) == 1 + 2 + 1 + 40 + 20 + 2 * 2
-    for hop in hops.values():
-        assert hop.handled_ns is not None
-        if hop.sent_ns is not None:
-            assert hop.sent_ns <= hop.handled_ns
-        if hop.cause in hops:
-            cause_ns = hops[hop.cause].handled_ns
+    messages = {each.id: each for each in flat(run.end(), "Say")}
+    assert len(messages) == 1 + 2 + 1 + 40 + 20 + 2 * 2
+    for each in messages.values():
+        assert each.handled_ns is not None
+        if each.sent_ns is not None:
+            assert each.sent_ns <= each.handled_ns
+        if each.cause in messages:
+            cause_ns = messages[each.cause].handled_ns
             assert cause_ns is not None
-            assert cause_ns <= hop.handled_ns
+            assert cause_ns <= each.handled_ns
 
 
 def test_a_branch_that_was_lost_says_so(tmp_path: Path) -> None:
@@ -187,7 +188,7 @@ def test_a_branch_that_was_lost_says_so(tmp_path: Path) -> None:
     lines = drawn(run.end(), "Say")
     assert lines[0].startswith("Say a a: ActorStopped: ")
     assert lines[1] == "  Say b"
-    assert lines[2].startswith("  Say c unknown")
+    assert lines[2] == "  Say c there is no actor c"
 
 
 def test_what_left_for_a_process_that_died_did_not_arrive(tmp_path: Path) -> None:
@@ -253,8 +254,8 @@ def test_of_more_messages_than_anybody_reads_those_are_there_that_are_about_the_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A timer that sets itself again has one root for ever, and what one looks for is the last of it."""
-    monkeypatch.setattr("zactor.debug.trace.MESSAGES_MAX", 50)
-    monkeypatch.setattr("zactor.debug.trace.CAUSES_MAX", 10)
+    monkeypatch.setattr("zactor.debug.request.tree.MESSAGES_MAX", 50)
+    monkeypatch.setattr("zactor.debug.request.tree.CAUSES_MAX", 10)
     recorded = Recorded(tmp_path, "clock", "heard")
     recorded.add("clock", Clock, others=("heard",))
     recorded.add("heard", Talker, others=())
@@ -267,11 +268,11 @@ def test_of_more_messages_than_anybody_reads_those_are_there_that_are_about_the_
     root = traces.root_of(number)
     assert root is not None
 
-    hops = traces.tree(root, number)
+    tree = RequestTree(traces, root, number)
 
-    assert number in hops
-    assert len(hops) <= 10
-    assert traces.left_out == 200 - len(hops)
-    cause = hops[hops[number].cause]
-    assert (cause.wire.rpartition(".")[2], cause.is_timer, cause.cause in hops) == ("Later", True, True)
-    assert len(traces.tree(root, root)) == 50
+    assert tree.asked.id == number
+    assert len(tree.causes) < 10
+    assert tree.left_out.total() == 199 - len(tree.causes)
+    cause = tree.causes[tree.asked]
+    assert (cause.name, cause.is_timer, tree.causes[cause].id) == ("Later", True, cause.cause)
+    assert len(read_request(traces, root, root).messages) == 50

@@ -30,7 +30,7 @@ def test_alike_branches_and_failures_are_counted_and_the_slow_branch_stays(tmp_p
 
     rows = folded(request).rows
 
-    assert [(row.message.hop.target, row.times) for row in rows] == [("a", 1), ("w0", 20), ("w10", 1), ("w21", 3)]
+    assert [(row.message.target, row.times) for row in rows] == [("a", 1), ("w0", 20), ("w10", 1), ("w21", 3)]
     assert sum(1 + len(row.folded) for row in rows) == len(unfolded(request).rows) == 25
 
 
@@ -69,7 +69,7 @@ def test_the_sibling_behind_which_the_path_has_waited_keeps_its_row(tmp_path):
     request = run.read(run.work(Plan("a", calls=calls, is_parallel=True)))
 
     assert request.reasons[0].part.sort == "mailbox"
-    assert request.reasons[0].part.message.id in [row.message.hop.id for row in folded(request).rows]
+    assert request.reasons[0].part.message.id in [row.message.id for row in folded(request).rows]
 
 
 def test_a_counted_row_shows_only_what_its_messages_share(tmp_path):
@@ -104,7 +104,7 @@ def test_a_deep_message_is_shown_with_its_first_cause_and_its_nearest_ones(tmp_p
         plan = Plan(f"n{index}", calls=(plan,))
     last = run.read(run.work(plan)).messages[-1]
 
-    waterfall = folded(run.read(last.hop.id))
+    waterfall = folded(run.read(last.id))
 
     assert [shared_node(row) for row in waterfall.rows] == ["n0", "n4", "n5", "n6", "n7", "n8", "n9"]
     assert waterfall.folds == {"causes": 3}
@@ -116,6 +116,6 @@ def test_an_inner_message_keeps_its_row_if_it_has_a_notable_part_of_the_path(tmp
     request = run.read(run.work(Plan("a", "sleep", "sleep", calls)))
     for message in request.messages[1:]:
         message.is_inner = True
-        message.hop.wire = "raft.AppendEntries"  # no message with the name of the request counts as inner
+        message.kind = "raft.AppendEntries"  # no message with the name of the request counts as inner
 
-    assert [row.message.hop.target for row in folded(request).rows] == ["a", "b", "d"]
+    assert [row.message.target for row in folded(request).rows] == ["a", "b", "d"]

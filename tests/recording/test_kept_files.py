@@ -117,7 +117,7 @@ def test_a_search_finds_each_record_of_a_ring_once_and_in_order(tmp_path: Path) 
     found = list(search.find(b"xxx"))
 
     assert [entry[1] for _, entry in found] == expected
-    assert [entry[1] for record in search.find_back(b"xxx") for _, entry in record] == expected[::-1]
+    assert [entry[1] for _, entry in search.at(search.places_back(b"xxx"))] == expected[::-1]
     assert [entry[1] for _, entry in search.after(found[10][0]) if entry[0] == DROPPED] == expected[10:]
 
 

@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from tests.view.test_readers import rows_of
+from zactor.debug.request.tree import RequestTree
 from zactor.debug.trace import Traces
 from zactor.kernel.formats.wire import Frame, Letter
 from zactor.message import encode
@@ -18,7 +19,7 @@ from zactor.recording import scan
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import DROPPED, FORMAT, HEAD, MAIL, RECEIVED, TAKEN, MemoryRecording, read
 from zactor.recording.mailbox import RecordedMailbox
-from zactor.recording.scan import LOST, MESSAGE, MessageRow, RecordingScan
+from zactor.recording.scan import DEAD, WITHDRAWN, RecordingScan
 from zactor.recording.tape import not_compiled
 
 TICK_NS = 1 << 20
@@ -111,15 +112,20 @@ def test_a_replay_a_view_and_a_trace_have_each_message_in_the_turn_that_took_it(
     path = story.written(tmp_path)
 
     replayed = {mail.id: turn.when[3] for turn in ActorExtract(read(path), "worker").turns for mail in turn.mail}
-    rows = [MessageRow(*fields) for fields in MESSAGE.iter_unpack(RecordingScan(path).came)]
+    table = RecordingScan(path)
+    rows = list(map(table.row, range(len(table))))
     traces = Traces([path])
-    hops = [traces.tree(number)[number] for number in story.ids]
+    traced = [RequestTree(traces, number, number).top for number in story.ids]
 
     assert replayed == story.taken_ns
     assert {row.id: row.handled for row in rows if row.handled} == story.taken_ns
-    assert {hop.id: hop.handled_ns for hop in hops if hop.handled_ns} == story.taken_ns
-    assert story.dropped <= {row.id for row in rows if row.flags & LOST} <= set(story.ids) - set(story.taken_ns)
-    assert {hop.id for hop in hops if hop.dead_letter == "it came, and was dropped"} == story.dropped
+    assert {each.id: each.handled_ns for each in traced if each.handled_ns} == story.taken_ns
+    assert (
+        story.dropped
+        <= {row.id for row in rows if row.flags & (DEAD | WITHDRAWN)}
+        <= set(story.ids) - set(story.taken_ns)
+    )
+    assert {each.id for each in traced if each.dead_letter == "it came, and was dropped"} == story.dropped
 
 
 @pytest.mark.skipif(bool(not_compiled), reason=not_compiled)

@@ -15,11 +15,11 @@ from tests.docs.pages import ROOT
 from tests.view.browser import MISSING, PROGRAM, chromium, hits, opened, picture
 from tests.view.runs import NASTY, Go, record
 from tests.view.test_readers import ALWAYS
+from zactor.debug.messages import Ending
 from zactor.debug.run import RunFolder, RunNode
 from zactor.debug.spans import LogMark, Spans
 from zactor.kernel.formats.wire import gateway_prefix
 from zactor.message import format_id
-from zactor.recording.scan import LOST
 from zactor.view.document import document
 from zactor.view.parts import Parts
 
@@ -188,7 +188,8 @@ def test_a_message_counts_for_its_mailbox_until_it_is_dropped(browser, tmp_path,
     messages = run.messages
     to_far = messages.target == messages.names.index("far")
     messages.handled[to_far] = 0
-    messages.flags[to_far.nonzero()[0][1:]] |= LOST  # a turn was offered the first one
+    messages.endings.append(Ending("lost", "LOST: stopped"))
+    messages.ending[to_far.nonzero()[0][1:]] = len(messages.endings) - 1  # a turn was offered the first one
     run.lines[0].fields["id"] = format_id(int(messages.id[to_far].max()))
     with map_of(browser, run, run.last_ns + 1000 + second * 10**9) as page:
         node(page, "far").click()

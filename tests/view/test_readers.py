@@ -19,6 +19,8 @@ from tests.view.runs import NASTY, Go, record
 from zactor.debug import crashes
 from zactor.debug.diagram_steps import steps_of
 from zactor.debug.diff import first_difference
+from zactor.debug.request.reading import read_request
+from zactor.debug.request.sentences import note_of
 from zactor.debug.run import RunFolder
 from zactor.debug.sim_info import TrialNote
 from zactor.debug.spans import LogMark, Spans
@@ -27,7 +29,7 @@ from zactor.message import format_id
 from zactor.recording import scan
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read, segments_of
-from zactor.recording.scan import ANSWER, MESSAGE, RecordingScan
+from zactor.recording.scan import MESSAGE, TURN, RecordingScan
 from zactor.recording.tape import HEADER, not_compiled
 from zactor.view import diagram, parts, perfetto
 from zactor.view.document import document
@@ -36,11 +38,15 @@ ALWAYS = (0, 2**63 - 1)
 
 
 def rows_of(found: RecordingScan) -> list[Any]:
-    messages = [row for table in (found.came, found.left) for row in MESSAGE.iter_unpack(table)]
+    """Return the tables of a scan, with bodies and names in the places of their numbers."""
+    names = found.names
     return [
-        [(*row[:5], found.body(row[5]), *(found.names[each] for each in row[6:9]), row[9]) for row in messages],
-        [(*row[:2], found.body(row[2]), row[3]) for row in ANSWER.iter_unpack(found.answers)],
-        (found.turns, found.deadlines, found.departures, found.silences, found.head, found.damaged),
+        [
+            (*row[:11], *map(found.body, row[11:13]), *(names[each] for each in row[13:17]), *row[17:])
+            for row in MESSAGE.iter_unpack(found.rows)
+        ],
+        [(*row[:4], names[row[4]], row[5]) for row in TURN.iter_unpack(found.turns)],
+        (found.silences, found.head, found.damaged),
     ]
 
 
@@ -78,14 +84,18 @@ def test_each_message_is_handled_in_the_turn_that_a_replay_gives_it(
 def test_causes_answers_and_failures_are_those_of_trace(tmp_path: Path) -> None:
     run = RunFolder(record(tmp_path, Go(count=20, text="x")))
     messages, causes = run.messages, run.messages.causes()
-    hops = Traces(list(tmp_path.glob("*.rec"))).tree(messages.id.item(0))
+    root = messages.id.item(0)
+    traced = {each.id: each for each in read_request(Traces(list(tmp_path.glob("*.rec"))), root, root).messages}
 
-    assert sorted(hops) == sorted(messages.id.tolist())
+    assert sorted(traced) == sorted(messages.id.tolist())
     for row in range(1, len(messages)):
-        assert messages.id[causes[row]] == hops[messages.id.item(row)].cause
+        assert messages.id[causes[row]] == traced[messages.id.item(row)].cause
         assert messages.handled[causes[row]] <= messages.sent[row] <= messages.came[row] <= messages.handled[row]
     assert Counter(map(messages.answer, range(len(messages)))) == {None: 41, "20": 1, "7": 2, "Refused: not below 0": 2}
-    assert sorted(run.endings.values()) == ["FAILED: far: ValueError: x", "FAILED: near: ValueError: x"]
+    assert [messages.ending_of(row) for row in range(len(messages))] == [
+        (traced[each].fate, note_of(traced[each])) for each in messages.id.tolist()
+    ]
+    assert {"FAILED: far: ValueError: x", "FAILED: near: ValueError: x"} < {text for _, text in messages.endings}
 
 
 @pytest.mark.extra

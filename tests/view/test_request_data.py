@@ -9,13 +9,10 @@ import pytest
 from tests.debug.planted import Plan, PlantedRun
 from tests.view.runs import Go, record
 from tests.view.test_readers import ALWAYS
-from zactor.debug.formatting import short_name
-from zactor.debug.request import excerpts
 from zactor.debug.request.listing import requests_in
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
 from zactor.message import format_id
-from zactor.recording.scan import MESSAGE, MessageRow
 from zactor.view import requests
 from zactor.view.parts import Parts
 
@@ -24,18 +21,14 @@ def part(run, name, span=ALWAYS):
     return json.loads(b"".join(Parts(run, span, "zactor").get(name)))
 
 
-@pytest.mark.parametrize(("tells", "depth", "kinds"), [(False, 16, 1), (True, 16, 2), (True, 1, 3)])
-def test_excerpts_give_the_list_of_whole_scans(tmp_path, monkeypatch, tells, depth, kinds):
-    monkeypatch.setattr(excerpts, "DEPTH_MAX", depth)
+@pytest.mark.parametrize(("tells", "outcome"), [(False, "hid a failure"), (True, "failed")])
+def test_a_request_says_whether_it_hid_a_failure_and_which_nodes_it_passed(tmp_path, tells, outcome):
     run = RunFolder(record(tmp_path, Go(count=3), Go(count=2, text="fails"), as_requests=True, tells=tells))
-    traces = Traces(list(tmp_path.glob("*.rec")))
 
-    listed = requests_in(traces, scans=run.excerpts)
+    listed = part(run, "requests")["requests"]
 
-    assert listed == requests_in(traces)
-    assert [each.has_failure for each in listed] == [False, True]
-    kept = {scan.names[MessageRow(*row).kind] for scan in run.excerpts for row in MESSAGE.iter_unpack(scan.came)}
-    assert set(map(short_name, kept)) == set(["Go", "Item", "<b>Odd&"][:kinds])
+    assert [each["outcome"] for each in listed] == ["ok", outcome]
+    assert listed[0]["passed"] == ["far", "near", "source"]
 
 
 def test_a_long_list_keeps_an_early_failure(tmp_path, monkeypatch):

@@ -18,7 +18,7 @@ from tests.view.browser import MISSING, PHONE, PROGRAM, chromium, opened, pictur
 from tests.view.parcels import Ship, Sign
 from tests.view.runs import NASTY
 from zactor import AsyncClient, Secret
-from zactor.debug.messages import VIEWER
+from zactor.debug.request.listing import VIEWER
 from zactor.debug.run import RunFolder
 from zactor.stateful.workflows.viewer.run_details import shell_word
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zactor.cli.commands.runs import home_and_run
+from zactor.cli.commands.runs import home_and_run, running_home
 from zactor.cli.common import STANDARD, given_file, say, shown, write_file
 from zactor.cli.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
@@ -78,11 +78,11 @@ def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path
     return kept
 
 
-def read_run(where: Path) -> RunFolder:
+def read_run(home: Home | None, where: Path) -> RunFolder:
     """Open a run's folder, and warn of the gaps in its logs and recordings."""
     from zactor.debug.run import RunFolder
 
-    run = RunFolder(where)
+    run = RunFolder(where, is_running=running_home(home, where) is not None)
     for gap in run.gaps:
         say(gap)
     return run

@@ -14,11 +14,7 @@ from zactor.debug.event_text import LEVEL_STYLES, node_of, text_of
 from zactor.debug.formatting import Contents
 from zactor.debug.request.folding import counted_by, order_text, shared_answer, shared_node, shared_text, span_of
 from zactor.debug.request.model import (
-    BAD_FATES,
-    OPEN_FATES,
-    Fate,
     PartSort,
-    TracedMessage,
     TracedRequest,
     Waterfall,
     WaterfallRow,
@@ -34,16 +30,17 @@ from zactor.debug.request.sentences import (
     note_of,
     outcome_of,
     reason_text,
-    span_text,
     trouble_text,
     with_causes,
 )
+from zactor.debug.run_message import RunMessage
 from zactor.debug.runlog import Event
+from zactor.debug.verdicts import BAD_FATES, OPEN_FATES, Fate
 from zactor.errors import is_own_file
 from zactor.message import format_id
 from zactor.system.terminal import BOLD, CYAN, DIM, GREEN, RED, YELLOW
 from zactor.values.event_names import own_name
-from zactor.values.phrases import counted, cut_after
+from zactor.values.phrases import counted, cut_after, span_text
 from zactor.values.text import one_line
 from zactor.values.widths import cut_to, padded_to, width_of
 
@@ -117,12 +114,13 @@ class WaterfallText:
     def _sentences(self) -> Iterator[str]:
         request = self._request
         subject = request.subject
-        text = message_text(subject.hop, self._contents, max(BODY_LENGTH_MAX, self._columns - 40))
+        text = message_text(subject, self._contents, max(BODY_LENGTH_MAX, self._columns - 40))
         outcome = one_line(outcome_of(request))
         if subject.answer is not None and not self._is_whole:
             room = self._columns - width_of(text) - 1
             outcome = cut_to(outcome, room if room >= 40 else self._columns - 4)
-        yield from self._wrapped(f"{text} {outcome}", "    ", BOLD + (_tone(subject.fate) or ""))
+        tone = RED if request.outcome == "failed" else _tone(subject.fate)
+        yield from self._wrapped(f"{text} {outcome}", "    ", BOLD + (tone or ""))
         trouble = first_trouble(request)
         if trouble is not None and not (trouble.error in TIMEOUTS and subject.fate == "failed"):  # the reasons say more
             yield from self._wrapped(f"  {trouble_text(trouble)}", "      ", RED)
@@ -139,7 +137,7 @@ class WaterfallText:
         is_fitted = not self._is_whole or terminal.width() is not None
         if is_fitted:
             way_width = min(way_width, self._columns // (3 if self._is_whole else 5))
-        width = max(width_of(self._label(row, None)) + len(format_id(row.message.hop.id)) + 2 for row in rows)
+        width = max(width_of(self._label(row, None)) + len(format_id(row.message.id)) + 2 for row in rows)
         if is_fitted:
             width = min(width, self._columns - way_width - self._bar_width - 14)
         message, number, node, took = COLUMNS
@@ -150,7 +148,7 @@ class WaterfallText:
 
     def _row(self, row: WaterfallRow, width: int, way: str, way_width: int) -> Iterator[str]:
         message = row.message
-        number = format_id(message.hop.id)
+        number = format_id(message.id)
         room = width - len(number) - 2
         label = self._label(row, None if self._is_whole else room)
         indent = self._indent(row) + "    "
@@ -178,18 +176,18 @@ class WaterfallText:
         elif order:
             yield from self._wrapped(indent + order, indent)
 
-    def _has_short_note(self, message: TracedMessage) -> bool:
+    def _has_short_note(self, message: RunMessage) -> bool:
         """Return whether a word in the row says enough. The first line has the whole note of the request."""
         is_plain = not message.note or message.error in ROUTINE_ERRORS or message is self._request.subject
         return is_plain and bool(mark_of(message)) and not self._is_whole
 
     def _way(self, row: WaterfallRow) -> str:
-        hop = row.message.hop
-        if not (self._is_whole and hop.wire):
+        message = row.message
+        if not (self._is_whole and message.wire):
             return shared_node(row)
-        if hop.is_timer:
-            return f"{hop.target}, {form_of(hop.wire).origin or 'a timer'}"
-        return f"{hop.sender or 'nobody'} -> {hop.target}"
+        if message.is_timer:
+            return f"{message.target}, {form_of(message.wire).origin or 'a timer'}"
+        return f"{message.sender or 'nobody'} -> {message.target}"
 
     def _indent(self, row: WaterfallRow) -> str:
         """Return two spaces for each of the first levels, and then one, up to a limit."""
@@ -199,15 +197,14 @@ class WaterfallText:
     def _label(self, row: WaterfallRow, room: int | None) -> str:
         """Return a message with its answer. Both are cut to fit into `room`, but the message's name stays."""
         message = row.message
-        hop = message.hop
         lead = self._indent(row)
         if message is self._request.subject and row.depth:
             lead += "> "
         if row.times > 1:
             lead += f"{row.times:,} x "
-        if hop.is_timer and not self._is_whole and not form_of(hop.wire).origin:
+        if message.is_timer and not self._is_whole and not form_of(message.wire).origin:
             lead += "timer "
-        text = message_text(hop, self._contents, BODY_LENGTH_MAX)
+        text = message_text(message, self._contents, BODY_LENGTH_MAX)
         text = text if self._is_whole else shared_text(row, text)
         value = shared_answer(row)
         answer = "" if value in (None, "null") else f" = {one_line(cut_after(str(value), BODY_LENGTH_MAX))}"

@@ -6,17 +6,17 @@ computer's monotonic clock plus a single offset to its wall clock. In a simulati
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.debug.sightings import ProcessScan
 from zactor.debug.sim_info import TrialNote
-from zactor.recording.scan import RecordingScan
 
 Column: TypeAlias = np.ndarray[Any, Any]
-
-TURNS = np.dtype([("sequence", "u8"), ("stamp", "i8"), ("now", "i8")])
 
 JUMP_NS = 10 * 10**9
 """A greater jump of the wall clock against the monotonic clock starts a new offset: the computer slept, or was off."""
@@ -42,17 +42,22 @@ class RecordedClock:
     `offsets` has the known offsets of the same computer, so that its processes agree. New offsets are appended.
     """
 
-    def __init__(self, scan: RecordingScan, note: TrialNote, offsets: list[int]) -> None:
-        turns = np.frombuffer(scan.turns, TURNS)
-        self.sequences = turns["sequence"].copy()
-        self.stamps = turns["stamp"].copy()
+    def __init__(self, scan: ProcessScan, note: TrialNote, offsets: list[int]) -> None:
+        self.stamps, readings = (
+            np.asarray(scan.table.column(each)).astype("i8") for each in ("turn.stamp", "turn.now")
+        )
         if note.seed is None:
-            self._pieces = _pieces(turns, offsets)
+            self._pieces = _pieces(self.stamps, readings, offsets)
         else:
-            drifts = [(0, 0, 0), *note.drifts.get(scan.head.process, ())]
+            drifts = [(0, 0, 0), *note.drifts.get(scan.process, ())]
             self._pieces = [_Piece(shown, note.wall_ns + true - shown, ppb) for shown, true, ppb in drifts]
-        self.times = self.true(turns["now"])
+        self.times = self.true(readings)
         """The time of each turn."""
+
+    def __call__(self, reading: int) -> int:
+        """Convert one reading, as `true` does."""
+        start, offset, ppb = self._pieces[max(0, bisect_right(self._pieces, reading, key=itemgetter(0)) - 1)]
+        return reading + offset - int((reading - start) * (ppb / (1e9 + ppb)))
 
     def true(self, readings: Column) -> Column:
         """Convert readings of the monotonic clock to nanoseconds since 1970. A reading of 0 (unknown) stays 0."""
@@ -71,14 +76,14 @@ class RecordedClock:
         return np.where(turn + 1 < len(self.times), np.minimum(found, following), found)
 
 
-def _pieces(turns: Column, offsets: list[int]) -> list[_Piece]:
+def _pieces(stamps: Column, readings: Column, offsets: list[int]) -> list[_Piece]:
     """Split a recording's turns where the wall clock jumps, and return the clock's offset for each stretch."""
-    if not len(turns):
+    if not len(readings):
         return [_Piece(0, offsets[-1] if offsets else 0)]
-    ahead = turns["stamp"] - turns["now"]
+    ahead = stamps - readings
     starts = [0, *(np.flatnonzero(np.abs(np.diff(ahead)) > JUMP_NS)[:SAMPLE] + 1).tolist()]
     pieces = []
-    for start, end in zip(starts, [*starts[1:], len(turns)], strict=True):
+    for start, end in zip(starts, [*starts[1:], len(readings)], strict=True):
         # Take the upper quartile. Most stamps lag, since they are rounded down and as old as their pass. A few are
         # ahead, pushed by the clock of another computer.
         sample = sorted(ahead[start : min(end, start + SAMPLE)].tolist())
@@ -86,5 +91,5 @@ def _pieces(turns: Column, offsets: list[int]) -> list[_Piece]:
         offset = next((each for each in offsets if abs(each - found) < JUMP_NS), found)
         if offset not in offsets:
             offsets.append(offset)
-        pieces.append(_Piece(int(turns["now"][start - 1]) + 1 if start else 0, offset))
+        pieces.append(_Piece(int(readings[start - 1]) + 1 if start else 0, offset))
     return pieces

@@ -13,29 +13,30 @@ import importlib.metadata
 import os
 import re
 import shlex
-import struct
 import time
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from zactor.debug.blame import batch_size, is_in_hook
 from zactor.debug.formatting import Contents
-from zactor.debug.request.model import BAD_FATES, RunningHandler
-from zactor.debug.request.reading import read_fates, running_at_end
+from zactor.debug.join import MessageJoin
+from zactor.debug.request.model import RunningHandler
+from zactor.debug.request.running import running_at_end
 from zactor.debug.request.sentences import note_of
+from zactor.debug.run_clock import RunClock
+from zactor.debug.run_message import RunMessage
 from zactor.debug.runlog import BOOKKEEPING, Event, events_with, own_events, stamp_of, time_ns
+from zactor.debug.sightings import ProcessScan
 from zactor.debug.trace import Traces
+from zactor.debug.verdicts import BAD_FATES
 from zactor.errors import UserError
-from zactor.message import encode, format_id, parse_id
-from zactor.recording.entities import HANDLED
-from zactor.recording.fields import MailRow, RoutedRow, named
-from zactor.recording.file import ACTOR, INPUT, INPUT_TAG, INPUT_VALUES, KIND, RING_BYTES, ROUTED, read
-from zactor.recording.scan import MESSAGE, TIMER, TURN, MessageRow, RecordedNode, RecordingScan, SegmentHead
-from zactor.recording.search import EntrySearch
+from zactor.message import format_id, parse_id
+from zactor.recording.file import RING_BYTES, read
+from zactor.recording.scan import ATTEMPT, FOR_ENTITY, LEFT, TIMER, MessageRow, RecordedNode, RecordingScan, SegmentHead
 from zactor.storage.atomic import write_output
 from zactor.system.exit_codes import is_crash
 from zactor.values.event_names import own_name
@@ -55,9 +56,6 @@ NEIGHBOURS_MAX = 10
 
 AFTER_NS = 500_000_000
 """How long after a crash log lines are still shown, since neighbours notice a crash late."""
-
-_INPUT_ID = 5
-"""The index of the message's id in the values of an entity's input: see `recording/entities.py`."""
 
 _SAFE = re.compile(r"[^\w@.-]")
 
@@ -154,14 +152,19 @@ class Reports:
         stop = ["--stop-at", str(message)] if inputs else []
         words = ["replay", address or actor, "-r", str(self._run.absolute()), *stop]
         yield from _section(
-            "Replay", [f"{self._command} {shlex.join(words)}" if scan else "no recording has this crash"]
+            "Replay", [f"{self._command} {shlex.join(words)}" if scan is not None else "no recording has this crash"]
         )
 
     def _input_lines(self, scan: RecordingScan, inputs: list[MessageRow], zero_ns: int) -> Iterator[str]:
         """Yield the inputs, oldest first, each with its fate if it has ended badly."""
-        fates = {}
-        with contextlib.suppress(UserError):  # the recording has just been put aside
-            fates = read_fates(Traces([scan.path]), {row.id for row in inputs})
+        fates: dict[tuple[int, str], RunMessage] = {}
+        traces = Traces([scan.path])
+        for file in traces.recordings.of():  # it has none if the recording has just been put aside
+            own = ProcessScan(traces, file, scan)
+            sightings = list(map(own.sighting, scan.where("id", {row.id for row in inputs})))
+            RunClock(traces, sightings)
+            for message in MessageJoin(traces).messages(sightings):
+                fates |= {(each.id, each.target): each for each in message.tries or [message]}
         for row in reversed(inputs):
             traced = fates.get((row.id, scan.names[row.target]))
             note = f"  {note_of(traced)}" if traced and traced.fate in BAD_FATES else ""
@@ -180,8 +183,7 @@ class Reports:
             return _Running([f"{running.actor}, in a hook, or for an unknown message"])
         if len(lines) > 1:
             return _Running([f"one of these {len(lines)} messages of a turn:", *lines[:INPUTS_MAX]])
-        rows = scan.back_from(len(scan.came) // MESSAGE.size)
-        own = (row for row in rows if row.id == running.messages[0].id)
+        own = map(scan.row, scan.where("id", {running.messages[0].id}))
         return _Running(lines, next((row for row in own if scan.names[row.target] == running.actor), None))
 
     def _address(self, crash: Event) -> str:
@@ -206,14 +208,18 @@ class Reports:
                 scan, end = self._find(parse_id(str(crash["message_id"])), address or actor)
         else:
             scan, until_ns = self._before(self._process_of(actor), stamp_of(crash))
-            end = len(scan.came) // MESSAGE.size if scan else 0
+            end = len(scan) if scan is not None else 0
         if scan is None:
             return None, []
-        rows = (row for row in scan.back_from(end) if 0 < row.handled <= until_ns)
+        rows = (row for row in map(scan.row, reversed(range(end))) if 0 < row.handled <= until_ns)
         if address:
-            inputs = _inputs_with(scan.path, address, (HANDLED, "timer"))
-            own = {entry[INPUT_VALUES][_INPUT_ID] for entry in inputs if entry[ACTOR] == address}
-            rows = (row for row in rows if row.id in own)
+            place = address.removeprefix(address.partition(":")[0])
+            names = scan.names
+            rows = (
+                row
+                for row in rows
+                if names[row.target] == address or (names[row.place] == place and row.flags & ATTEMPT)
+            )
         elif "traceback" in crash:
             rows = (row for row in rows if scan.names[row.target] == actor)
         return scan, list(islice(rows, INPUTS_MAX))
@@ -221,24 +227,19 @@ class Reports:
     def _before(self, process: str, stamp: int) -> tuple[RecordingScan | None, int]:
         """Return the recording with the last turn of a process before a stamp, and the time of that turn."""
         for scan in self._scans(process):
-            stamps = memoryview(scan.turns).cast("Q")[1 :: TURN.size // 8]  # the second number of each row
+            stamps = scan.column("turn.stamp")
             if count := bisect.bisect(stamps, stamp):
-                if count == len(stamps):  # a long turn takes some messages after its own time
-                    return scan, 1 << 64
-                _sequence, _stamp, time_of_turn_ns = TURN.unpack_from(scan.turns, (count - 1) * TURN.size)
-                return scan, time_of_turn_ns
+                return scan, 1 << 64 if count == len(stamps) else scan.column("turn.end")[count - 1]
         return None, 0
 
     def _find(self, number: int, actor: str) -> tuple[RecordingScan | None, int]:
         """Return the recording in which a message reached an actor or an entity, and the index after its row."""
         hosts = self._hosts_of(actor)
         for scan in (scan for host in hosts for scan in self._scans(self._process_of(host))):
-            # The id is the first field of a row. The same bytes at another place are a cause, or an accident.
-            at = len(scan.came)
-            while (at := scan.came.rfind(struct.pack("=Q", number), 0, at + 7)) >= 0:
-                end = at // MESSAGE.size + 1
-                if at % MESSAGE.size == 0 and scan.names[next(scan.back_from(end)).target] in (actor, *hosts):
-                    return scan, end
+            for index in reversed(list(scan.where("id", {number}))):
+                row = scan.row(index)
+                if not row.flags & LEFT and scan.names[row.target] in (actor, *hosts):
+                    return scan, index + 1
         return None, 0
 
     def _hosts_of(self, actor: str) -> list[str]:
@@ -249,11 +250,10 @@ class Reports:
 
     def _routed_cause(self, number: int, sender: str) -> int:
         """Return the cause of a message that was recorded on its way to an entity's shard; else `number` itself."""
-        for path in (path for host in self._hosts_of(sender) for path in self._files.get(self._process_of(host), ())):
-            for entry in _inputs_with(path, number, (ROUTED,)):
-                routed = named(MailRow, RoutedRow.of(entry[INPUT_VALUES]).mail)
-                if routed.id == number:
-                    return int(routed.cause)
+        for scan in (scan for host in self._hosts_of(sender) for scan in self._scans(self._process_of(host))):
+            for row in map(scan.row, scan.where("id", {number})):
+                if row.flags & FOR_ENTITY:
+                    return row.cause
         return number
 
     def _causes(self, scan: RecordingScan, row: MessageRow) -> Iterator[str]:
@@ -269,7 +269,7 @@ class Reports:
                 return
             effect = row
             scan = found
-            row = next(found.back_from(end))
+            row = found.row(end - 1)
             if effect.flags & row.flags & TIMER and effect.kind == row.kind:
                 yield f"{self._line(scan, row)}, which sets itself again"
                 return
@@ -309,7 +309,7 @@ class Reports:
                 yield path.read_bytes()
 
     def _scans(self, process: str) -> Iterator[RecordingScan]:
-        return filter(None, map(self._scan, self._files.get(process, ())))
+        return (scan for scan in map(self._scan, self._files.get(process, ())) if scan is not None)
 
     def _process_of(self, actor: str) -> str:
         found = self._nodes.get(self._node_of(actor))
@@ -351,18 +351,10 @@ def last_handler(recording: Path) -> RunningHandler | None:
 def _scanned(contents: Contents, path: Path) -> RecordingScan | None:
     try:
         scan = RecordingScan(path, RING_BYTES)
+        contents.add(scan.about)
     except UserError:
         return None
-    contents.add(scan.about)
     return scan
-
-
-def _inputs_with(path: Path, value: Any, tags: tuple[str, ...]) -> Iterator[list[Any]]:
-    """Yield the `INPUT` entries with one of these tags that have `value` as their actor or among their first values."""
-    with contextlib.suppress(UserError):
-        for _, entry in EntrySearch(path).find(encode(value)):
-            if entry[KIND] == INPUT and entry[INPUT_TAG] in tags and value in (entry[ACTOR], *entry[INPUT_VALUES][:3]):
-                yield entry
 
 
 def _section(title: str, lines: list[str]) -> list[str]:

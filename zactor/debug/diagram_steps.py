@@ -9,14 +9,16 @@ from typing import NamedTuple
 
 import numpy as np
 
+from zactor.debug.blame import TIMEOUTS
 from zactor.debug.request.folding import shared_answer, shared_text
-from zactor.debug.request.model import BAD_FATES, TracedMessage, Waterfall
-from zactor.debug.request.reading import read_fates
+from zactor.debug.request.model import Waterfall
 from zactor.debug.request.sentences import mark_of, note_of
+from zactor.debug.request.tree import CAUSES_MAX
 from zactor.debug.run import PROGRAMS, RunFolder
-from zactor.debug.trace import CAUSES_MAX, Traces
+from zactor.debug.run_message import RunMessage
+from zactor.debug.spans import Span
+from zactor.debug.verdicts import BAD_FATES
 from zactor.message import format_id
-from zactor.recording.scan import TIMER
 from zactor.values.phrases import shortened
 from zactor.values.text import harmless
 
@@ -40,14 +42,12 @@ class DiagramStep(NamedTuple):
 
 
 class _Arrow(NamedTuple):
-    """A message to draw. `ends` are its sender and its target."""
+    """A message to draw, with the texts for itself and for its answer. `depth` is its depth in a trace."""
 
-    id: int
-    ends: list[str]
+    message: RunMessage
     text: str
     answer: str | None
-    sent_ns: int
-    end_ns: int
+    depth: int = 0
 
 
 def related(run: RunFolder, rows: list[int]) -> list[int]:
@@ -68,81 +68,79 @@ def related(run: RunFolder, rows: list[int]) -> list[int]:
     return list(found)
 
 
-def steps_of(run: RunFolder, rows: Iterable[int], traces: Traces | None = None) -> list[DiagramStep]:
-    """Return the diagram's steps for these messages: sends, answers, fates, and roles and faults that began.
-
-    Give `traces` for a run that goes on, so that an unhandled message does not count as lost.
-    """
+def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:
+    """Return the diagram's steps for these messages: sends, answers, fates, and roles and faults that began."""
     messages = run.messages
-    rows = sorted(rows)
-    traces = traces or Traces(list(run.folder.glob("*.rec")), trial=None if run.note.seed is None else run.note)
-    fates = read_fates(traces, set(messages.id[rows].tolist()))
-    steps: list[DiagramStep] = []
-    for row in rows:
-        number = messages.id.item(row)
-        ends = [messages.names[column[row]] for column in (messages.sender, messages.target)]
-        traced = fates.get((number, ends[1])) or fates.get((number, run.lane(messages.target.item(row))))
-        text = f"timer {messages.text(row)}" if messages.flags.item(row) & TIMER else messages.text(row)
-        sent_ns = messages.sent.item(row)
-        end_ns = messages.answered.item(row) or messages.handled.item(row) or sent_ns
-        steps += _steps_of_message(run, _Arrow(number, ends, text, messages.answer(row), sent_ns, end_ns), traced)
-    return with_spans(run, steps)
+    joined = messages.joined(sorted(rows))
+    return _steps(run, [_Arrow(each, messages.text(row), messages.answer(row)) for row, each in joined.items()])
 
 
 def steps_of_request(run: RunFolder, waterfall: Waterfall) -> list[DiagramStep]:
-    """Return the steps for the rows of a trace."""
-    steps = []
-    endings: list[tuple[int, list[DiagramStep]]] = []  # by depth: at one time, an answer follows those of its effects
-    at_ns = run.first_ns
-    for row in waterfall.rows:
-        message = row.message
-        hop = message.hop
-        while endings and endings[-1][0] >= row.depth:
-            steps += endings.pop()[1]
-        if not hop.wire:
-            continue
-        at_ns = message.start_ns or at_ns
-        ends = [hop.sender, hop.target]
-        text = run.messages.contents.text(hop.wire + hop.mark, hop.encoded_body(), ends[::-1])
-        text = f"timer {text}" if hop.is_timer else text
+    """Return the steps for the rows of a trace, with the times that they have in `steps_of`."""
+    messages = run.messages
+    shown = [(row, messages.find(row.message.id, row.message.target)[:1]) for row in waterfall.rows if row.message.kind]
+    joined = messages.joined(each for _, found in shown for each in found)
+    arrows = []
+    for row, found in shown:
+        message = joined[found[0]] if found else row.message
+        text = messages.text(found[0]) if found else message.name
         text = f"{row.times:,} x {shared_text(row, text)}" if row.times > 1 else text
         is_error = message.error and message.fate in ("answered", "refused")
-        answer = note_of(message) if is_error else shared_answer(row)
-        sending, *ending = _steps_of_message(
-            run, _Arrow(hop.id, ends, text, answer, at_ns, message.end_ns or at_ns), message
-        )
-        steps.append(sending)
-        endings.append((row.depth, ending))
-    return with_spans(run, steps + [step for _, ending in reversed(endings) for step in ending])
+        arrows.append(_Arrow(message, text, note_of(message) if is_error else shared_answer(row), row.depth))
+    return _steps(run, arrows)
 
 
-def _steps_of_message(run: RunFolder, arrow: _Arrow, traced: TracedMessage | None) -> Iterator[DiagramStep]:
-    """Yield the sending of a message, a note if its answer does not tell its fate, and its answer."""
-    fate = traced.fate if traced else "unknown"
-    is_bad = fate in BAD_FATES
-    sending = step_at(run, arrow.sent_ns, "lost" if fate == "lost" else "message", arrow.ends, arrow.text)
-    yield sending._replace(id=format_id(arrow.id), is_bad=is_bad)
-    if traced and (is_bad or (mark_of(traced) and arrow.answer is None)):
-        yield step_at(run, arrow.end_ns, "note", arrow.ends[1:] * 2, note_of(traced))._replace(is_bad=is_bad)
-    if arrow.answer is not None:
-        yield step_at(run, arrow.end_ns, "answer", arrow.ends[::-1], arrow.answer)._replace(is_bad=is_bad)
-
-
-def step_at(run: RunFolder, at_ns: int, sort: str, ends: list[str], text: str) -> DiagramStep:
-    """Return a step from the first of two actors to the second, with texts that are safe to print."""
-    sender, target = (PROGRAMS if run.track(name) == PROGRAMS else _line(name) for name in ends)
-    return DiagramStep(at_ns, run.clock(at_ns), sort, sender, target, _line(shortened(text, LABEL_LENGTH_MAX)))
-
-
-def with_spans(run: RunFolder, steps: list[DiagramStep]) -> list[DiagramStep]:
+def _steps(run: RunFolder, arrows: list[_Arrow]) -> list[DiagramStep]:
     """Return the steps by their times, with a note for each role and fault that began meanwhile."""
+    steps: list[DiagramStep] = []
+    endings: list[tuple[int, list[DiagramStep]]] = []  # by depth: at one time, an answer follows those of its effects
+    at_ns = run.first_ns
+    sent_ns: dict[int, int] = {}
+    for arrow in arrows:
+        while endings and endings[-1][0] >= arrow.depth:
+            steps += endings.pop()[1]
+        at_ns = sent_ns[arrow.message.id] = max(arrow.message.start_ns or at_ns, sent_ns.get(arrow.message.cause, 0))
+        sending, *ending = _steps_of_arrow(run, arrow, at_ns)
+        steps.append(sending)
+        endings.append((arrow.depth, ending))
+    steps += (step for _, ending in reversed(endings) for step in ending)
     actors = {name for step in steps for name in (step.sender, step.target)}
     times = sorted(step.at_ns for step in steps)
     for span in run.spans:
         if span.node in actors and times[0] <= span.at_ns <= times[-1]:
-            note = step_at(run, span.at_ns, "note", [span.node] * 2, span.text)
+            causes = (arrow.message.end_ns or 0 for arrow in arrows if _has_caused(run, arrow.message, span))
+            note = _step_at(run, max([span.at_ns, *causes]), "note", [span.node] * 2, span.text)
             steps.append(note._replace(is_bad=span.sort not in ("lead", "role")))
     return sorted(steps, key=lambda step: step.at_ns)
+
+
+def _has_caused(run: RunFolder, message: RunMessage, span: Span) -> bool:
+    """Return whether a span follows from a message's failure. The stamp of its log event may be older than that."""
+    if span.sort != "down" or message.error in TIMEOUTS:
+        return False
+    is_victim = message.fate == "crashed" and span.node in run.members.get(message.process, ())
+    return (is_victim and (message.start_ns or 0) <= span.at_ns) or format_id(message.id) == span.cause
+
+
+def _steps_of_arrow(run: RunFolder, arrow: _Arrow, at_ns: int) -> Iterator[DiagramStep]:
+    """Yield the sending of a message, a note if its answer does not tell its fate, and its answer."""
+    message = arrow.message
+    ends = [message.sender, message.target]
+    end_ns = message.end_ns or at_ns
+    is_bad = message.fate in BAD_FATES
+    text = f"timer {arrow.text}" if message.is_timer else arrow.text
+    sending = _step_at(run, at_ns, "lost" if message.fate == "lost" else "message", ends, text)
+    yield sending._replace(id=format_id(message.id), is_bad=is_bad)
+    if is_bad or message.fate == "unknown" or (mark_of(message) and arrow.answer is None):
+        yield _step_at(run, end_ns, "note", ends[1:] * 2, note_of(message))._replace(is_bad=is_bad)
+    if arrow.answer is not None:
+        yield _step_at(run, end_ns, "answer", ends[::-1], arrow.answer)._replace(is_bad=is_bad)
+
+
+def _step_at(run: RunFolder, at_ns: int, sort: str, ends: list[str], text: str) -> DiagramStep:
+    """Return a step from the first of two actors to the second, with texts that are safe to print."""
+    sender, target = (PROGRAMS if run.track(name) == PROGRAMS else _line(name) for name in ends)
+    return DiagramStep(at_ns, run.clock(at_ns), sort, sender, target, _line(shortened(text, LABEL_LENGTH_MAX)))
 
 
 def _line(text: str) -> str:

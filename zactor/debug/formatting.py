@@ -8,6 +8,7 @@ Raft or Paxos with the commands of its state machine: see `commands.py`.
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import re
 from collections.abc import Iterator, Sequence
@@ -56,9 +57,11 @@ class Contents:
         self._machines: dict[str, MachineShapes] = {}  # by node
         self._shipped: dict[str, bool] = {}  # by node: whether its class is a part of zactor
         self._commands: set[str] = set()
+        self.is_inner = functools.lru_cache(4096)(self._is_inner)
 
     def add(self, about: RecordingFacts) -> None:
         """Add the layouts and handlers from the head of a recording."""
+        self.is_inner.cache_clear()
         for wire, (mark, text) in about.layouts.items():
             self._layouts[wire] = self._layouts[wire + mark] = text
         for nodes, shapes in about.machines:
@@ -103,7 +106,7 @@ class Contents:
         """Return whether an actor is zactor's balancer."""
         return self._shipped.get(actor, False) and Opaque.wire in self.handlers[actor]
 
-    def is_inner(self, sender: str, target: str, kind: str) -> bool:
+    def _is_inner(self, sender: str, target: str, kind: str) -> bool:
         """Return whether a message stays within zactor's own systems, and is no user's request that they pass on."""
         is_passed = self.forwards(sender, kind) and sender != target
         return self._is_shipped(sender) and self._is_shipped(target) and not is_passed

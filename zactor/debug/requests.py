@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from zactor.debug.hops import effects_by_cause
+from zactor.debug.request.tree import CAUSES_MAX, RootRows
 from zactor.debug.runlog import Event, RunLog
-from zactor.debug.trace import CAUSES_MAX, Traces
+from zactor.debug.trace import Traces
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.values.event_names import own_name
@@ -42,14 +42,16 @@ class RequestMessages:
         self.root = format_id(root)
         self._causes: set[str] = set()
         self._effects = {self._id}
-        causes = {} if traces is None else traces.causes(root)
+        causes = {} if traces is None else RootRows(traces, root).causes
         with RunLog(folder) as log:
             for event in log.read(is_last=True, may_fit=_naming(self.root)):
                 causes |= {link.id: link.cause for link in _links(event) if link.root == root}
         self._follow(causes, number)
 
     def _follow(self, causes: dict[int, int], number: int) -> None:
-        effects = effects_by_cause(causes)
+        effects: dict[int, list[int]] = {}
+        for effect, cause in causes.items():
+            effects.setdefault(cause, []).append(effect)
         waiting = [number]
         while waiting:
             below = effects.pop(waiting.pop(), [])

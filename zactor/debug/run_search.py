@@ -1,6 +1,6 @@
 """Opens the recordings and logs of a run, and reads them from the newest segment back, only as far as is needed.
 
-Each process is read back by its own wall clock, which the first turn of a segment shows. `trace.py` decides how far.
+Each process is read back by its own wall clock, which the first turn of a segment shows. The caller decides how far.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ class RunRecordings:
     could be seen to arrive, and not to leave.
     """
 
-    def __init__(self, paths: list[Path]) -> None:
+    def __init__(self, folder: Path, paths: list[Path]) -> None:
         self.now_ns = time.time_ns()
         self.opened_ns = time.monotonic_ns()
         """The same moment as `now_ns`, by the monotonic clock."""
-        self.folder = paths[0].parent
+        self.folder = folder
         self.cache = SegmentCache()
         self.files: dict[Path, EntrySearch] = {}
         self.unreadable: list[Path] = []
@@ -71,13 +71,12 @@ class RunRecordings:
             file.restrict(firsts[path])
         return {process: int(at_ns) for process, at_ns in self._window.items() if since_ns < at_ns < math.inf}
 
-    def logs(self, search: BackwardSearch | None = None, process: str = "") -> Iterator[bytes]:
-        """Yield the content of each log file, or of those of a process, since the oldest segment of a search."""
+    def logs(self, search: BackwardSearch | None = None) -> Iterator[bytes]:
+        """Yield the content of each log file, since the oldest segment of a search."""
         times = self._window | {name: at_ns for name, at_ns in (search.since_ns if search else {}).items() if at_ns}
         by_log = {name.replace("/", "."): at_ns for name, at_ns in times.items() if at_ns != math.inf}
         for path in sorted(self.folder.glob("*.jsonl")):
-            if process.replace("/", ".") in ("", name := log_name_of(path.name)):
-                yield log_since(path, int(by_log.get(name, 0)))
+            yield log_since(path, int(by_log.get(log_name_of(path.name), 0)))
 
 
 class BackwardSearch:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import bisect
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, Literal
 
 import msgspec
 
 from zactor.debug import dead_letters
+from zactor.debug.coverage import RunGap
+from zactor.debug.request.arrival import ROUNDING_NS
 from zactor.debug.sim_info import TrialNote
 from zactor.values.event_names import BY_USER, PAUSED
 from zactor.values.words import to_json
@@ -60,6 +62,8 @@ class Span(msgspec.Struct):
     at_ns: int
     until_ns: int | None = None
     others: list[str] = []
+    cause: str = ""
+    """The id of the message whose failure has begun this span, or ""."""
 
 
 def _fields_in_words(text: str) -> dict[str, Any]:
@@ -70,9 +74,13 @@ def _fields_in_words(text: str) -> dict[str, Any]:
 
 
 class Spans:
-    """Builds the spans of a run from its log. `nodes` and `starts` give each process's nodes and start times."""
+    """Builds the spans of a run from its log. `nodes` and `starts` give each process's nodes and start times.
 
-    def __init__(self, nodes: dict[str, list[str]], starts: dict[str, list[int]]) -> None:
+    A start within one of the `gaps` is not known. So no downtime lasts through a gap.
+    """
+
+    def __init__(self, nodes: dict[str, list[str]], starts: dict[str, list[int]], gaps: Sequence[RunGap] = ()) -> None:
+        self._gaps = gaps
         self._nodes = nodes
         self._starts = starts
         self._found: list[Span] = []
@@ -109,7 +117,8 @@ class Spans:
         elif event in ("fault_begun", "fault_ended"):
             self._fault(line, str(fields.get("fault") or fields.get("because")).partition(";")[0])
         elif event == "supervised" and fields.get("directive") == "restart" and type(fields.get("delay_ns")) is int:
-            self._found.append(Span(line.node, "down", "restarting", line.at_ns, line.at_ns + fields["delay_ns"]))
+            back_ns = line.at_ns + fields["delay_ns"]
+            self._found.append(Span(line.node, "down", "restarting", line.at_ns, back_ns, cause=line.message))
         elif event == "supervised" and fields.get("directive") == "stop":
             process = next((name for name, nodes in self._nodes.items() if line.node in nodes), "")
             self._down(line, process, [line.node], "stopped")
@@ -138,12 +147,14 @@ class Spans:
     def _down(self, line: LogMark, process: str, nodes: list[str], state: str) -> None:
         starts = self._starts.get(process, [])
         back_ns = self._next_start(process, line.at_ns)
-        if state == "restarting" and not starts:  # the process is not recorded, so only the planned delay is known
+        gaps = (gap for gap in self._gaps if gap.process == process and not gap.is_cut)
+        is_in_gap = any(gap.since_ns - ROUNDING_NS <= line.at_ns < gap.until_ns for gap in gaps)
+        if is_in_gap or (state == "restarting" and not starts):  # only the planned delay is known
             delay_ns = line.fields.get("delay_ns")
             back_ns = line.at_ns + (delay_ns if type(delay_ns) is int else 0)
         for node in nodes:
             self._end(node, "blocked", line.at_ns)
-            self._begin("down", Span(node, "down", state, line.at_ns, back_ns))
+            self._begin("down", Span(node, "down", state, line.at_ns, back_ns, cause=line.message))
 
     def _fault(self, line: LogMark, text: str) -> None:
         about = line.fields if "do" in line.fields else _fields_in_words(text)

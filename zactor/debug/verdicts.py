@@ -1,12 +1,13 @@
-"""Decides the fate of a message. The list of requests, a trace, a diagram and the viewer all ask `verdict_of`.
+"""Decides the fate of a message: `verdict_of`. `join.py` gathers the facts and stores the verdict, and no tool judges.
 
-Each of them gathers `MessageFacts` in its own way, since they read at very different speeds. None of them judges.
 The asker's view comes first: a request whose asker has stopped waiting has failed, whatever its handler did later.
 """
 
 from __future__ import annotations
 
 from typing import Literal, NamedTuple, TypeAlias
+
+import msgspec
 
 from zactor.debug.blame import CANCELLATIONS, ROUTINE_ERRORS, TIMEOUTS, is_refusal
 from zactor.debug.formatting import short_name
@@ -18,7 +19,9 @@ Fate: TypeAlias = Literal[
 """How a message has ended. A tell is `handled` where an ask is `answered`. A redirection is an answer."""
 
 BAD_FATES: tuple[Fate, ...] = ("failed", "lost", "crashed")
-OPEN_FATES = ("waiting", "running")
+OPEN_FATES: tuple[Fate, ...] = ("waiting", "running")
+
+EXPIRED = "no answer before its deadline"
 
 Stage: TypeAlias = Literal[
     "unsent", "leaderless", "sent", "queued", "begun", "dropped", "cancelled", "abandoned", "returned", "answered"
@@ -44,7 +47,7 @@ _LOST: dict[Stage, str] = {
 }
 
 
-class MessageFacts(NamedTuple):
+class MessageFacts(msgspec.Struct, gc=False):
     """What the recordings and the logs have of a message."""
 
     stage: Stage
@@ -61,6 +64,8 @@ class MessageFacts(NamedTuple):
     """The reason for which the log calls the message lost."""
     has_expired: bool = False
     """Whether the deadline of an asker that is not recorded has passed without an answer."""
+    may_have_expired: bool = False
+    """Whether that deadline has passed by the asker's own clock, which no recording confirms."""
     crash: str = ""
     """How the process died before the message had ended."""
     goes_on: bool = False
@@ -83,6 +88,8 @@ def verdict_of(facts: MessageFacts) -> Verdict:
     verdict = _by_error(facts) or _by_stage(facts)
     if facts.is_kept and verdict.fate == "lost":
         return Verdict("waiting", "not delivered yet: its sender keeps it")
+    if facts.may_have_expired and not facts.has_expired and verdict.fate in ("answered", "refused"):
+        return Verdict("unknown", "not known: by its sender's clock, the answer came after the deadline")
     if not facts.has_expired or facts.is_kept or facts.error in TIMEOUTS:
         return verdict
     later = ""
@@ -90,12 +97,14 @@ def verdict_of(facts: MessageFacts) -> Verdict:
         later = f"; then {verdict.note}"
     elif verdict.fate in OPEN_FATES:
         later = f"; it is still {verdict.fate}"
-    return Verdict("failed", f"no answer before its deadline{later}")
+    return Verdict("failed", EXPIRED + later)
 
 
 def _by_error(facts: MessageFacts) -> Verdict | None:
     error = facts.error
     failure = facts.failure
+    if not (error or failure or facts.crash or facts.dead_letter or facts.refusal):
+        return None
     has_raised = bool(failure) and error in ("", ActorFailed.wire)
     if error in TIMEOUTS:
         return Verdict("failed", f"{short_name(error)}: no answer in time")

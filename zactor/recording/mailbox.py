@@ -8,8 +8,8 @@ is listed by its id, and a batch of such messages by its first id alone: the ord
 3. **Offered.** The same entry says how many messages from the head of the mailbox the turn may take. If the turn takes
 fewer, because a handler waits or the time is over, a `TAKEN` entry follows, and the others are offered again.
 
-`trace`, `replay` and `view` all use `RecordedMailbox`, each with its own form of a message. `_scan.c` has the same
-rules in C, and `tests/recording/test_mailbox.py` compares the two. Begin with `offer`.
+The scan, the critical path and a replay all use `RecordedMailbox`, each with its own form of a message.
+`_scan.c` has the same rules in C, and `tests/recording/test_mailbox.py` compares the two. Begin with `offer`.
 """
 
 from __future__ import annotations
@@ -61,15 +61,15 @@ class RecordedMailbox(Generic[M]):
         self._arrived[id(message)] = message
         self._by_id[message.id] = message
 
-    def drop(self, first: int, count: int) -> list[M]:
-        """Note a `DROPPED` entry with a count above 0. Return the arrived messages that no turn will get."""
-        dropped = []
+    def arrived(self) -> Iterable[M]:
+        """Return the messages that have arrived, and are not listed yet."""
+        return self._arrived.values()
+
+    def drop(self, first: int, count: int) -> None:
+        """Note a `DROPPED` entry with a count above 0: no turn will get these messages."""
         for number in range(first, first + min(count, DROPS_BACK)):
             if self._has_arrived(number):
-                message = self._by_id[number]
-                del self._arrived[id(message)]
-                dropped.append(message)
-        return dropped
+                del self._arrived[id(self._by_id[number])]
 
     def withdraw(self, number: int) -> M | None:
         """Note a `DROPPED` entry with the count 0: a listed message was taken back, or deferred. Return the message."""
@@ -133,7 +133,7 @@ class RecordedMailbox(Generic[M]):
                 self._listed.append(message)
                 missing -= 1
         else:
-            self.has_unread_batch = True
+            self.has_unread_batch = missing > 0
         if missing > 0:
             self._listed.extend(self._placeholders(missing))
 

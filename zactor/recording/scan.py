@@ -1,8 +1,9 @@
-"""A scan lists all messages, answers and turns of one recording as rows of numbers, for the viewer and for reports.
+"""A scan turns the entries of one recording into a table with one row for each message, and a table of its turns.
 
-`_scan.c` scans if it was compiled, and `Scanner` otherwise; both give the same rows. Names are indices into
-`RecordingScan.names`. Times are from the process's monotonic clock, and 0 if unknown. A body stays encoded: the row
-has the body's place in `RecordingScan.content`.
+`_scan.c` scans if it was compiled, and `Scanner` otherwise; both give the same rows. A row has only what this process
+has seen: `debug/join.py` puts the two ends of a message together. Names are indices into `RecordingScan.names`. Times
+are readings of the process's monotonic clock, and 0 if unknown. A body stays encoded: the row has its place in
+`RecordingScan.content`.
 """
 
 from __future__ import annotations
@@ -12,90 +13,95 @@ import functools
 import os
 import struct
 from array import array
-from collections.abc import Iterator
-from itertools import chain
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Container, Iterator
+from itertools import chain, compress, count, islice
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from zactor.clocks.hlc import WALL_MASK
 from zactor.errors import UserError
-from zactor.kernel.formats.timeline import FINISHED
-from zactor.kernel.formats.wire import decode_frame, targets_of, unbundled, unfolded
-from zactor.message import UNDECODABLE, Opaque
+from zactor.kernel.addresses import place_in
+from zactor.kernel.formats.timeline import BATCHED, BEGUN, FINISHED, IN_HANDLER, QUEUED
+from zactor.kernel.formats.wire import ACCEPTANCE, TOLD, decode_frame, targets_of, unbundled, unfolded
+from zactor.message import SEQUENCE_BITS, UNDECODABLE, Opaque
+from zactor.recording import file as entries
 from zactor.recording.compile import compiled_path
-from zactor.recording.fields import BootRow, TimerRow, named
-from zactor.recording.file import (
-    ACTOR,
-    CHECKPOINT,
-    CHECKPOINT_ROWS,
-    DROPPED,
-    HANDLER,
-    HEAD,
-    INPUT,
-    LAP,
-    MAIL,
-    RECEIVED,
-    SENT,
-    SETTLED,
-    SETTLED_ROWS,
-    STALLED,
-    TAKEN,
-    segments_of,
-)
-from zactor.recording.file import TURN as BEGUN_TURN
+from zactor.recording.fields import AskRow, BootRow, MailRow, RoutedRow, TimerRow, TurnStart, named
 from zactor.recording.handlers import Code
 from zactor.recording.machines import MachineShapes
-from zactor.recording.mailbox import RecordedMailbox
+from zactor.recording.mailbox import DROPS_BACK, RecordedMailbox
 from zactor.recording.tape import HEADER, load
 from zactor.system.checksum import crc32c
 
 # The flags of a row, as `_scan.c` has them.
 ASK = 1
 TIMER = 2
-FAR = 4  # the row comes from a frame
-LOST = 8
-FAILED = 16
-LEFT = 32  # an answer that this process sent
+FAR = 4  # the message was in a frame
+LEFT = 8  # this is the sender's row of a message for another process, or for an entity
+ERROR = 16  # the answer is an error
+DEAD = 32  # the message came, and was dropped
+WITHDRAWN = 64  # it was taken back from the mailbox, or deferred
+CANCELLED = 128
+AWAITS = 256  # its handler was suspended
+OPEN = 512  # the scan lacks the result of this ask, or the end of this tell's handler
+UNSURE = 1024  # a turn may have taken it in a batch whose first frame was not scanned
+RENEWED = 2048  # its frame was the first of a connection, so its time has run only since that opened
+KEPT = 4096  # a tell between durable actors, which travels as an ask
+JOB = 8192  # its sender waits only until a balancer has accepted it
+STREAM = 16384
+ATTEMPT = 32768  # a router's attempt to deliver the message `cause` to an entity
+FOR_ENTITY = 65536  # a router has taken it, and it travels as attempts
 
-# With these flags, a row among the answers is no answer, but tells of the message's handler at that time.
-RETURNED = LEFT
-AWAITS = LEFT | ASK
-WORKED = LEFT | TIMER
-
-MESSAGE = struct.Struct("=6Q4I")
+MESSAGE = struct.Struct("=13Q8I")
 """The fields of `MessageRow`."""
-ANSWER = struct.Struct("=4Q")
-"""The row of an answer: the id of the ask, time, body, flags."""
-TURN = struct.Struct("=3Q")
-"""The row of a turn: the last id that the process had used before the turn, stamp, time."""
-
+TURN = struct.Struct("=4Q2I")
+"""The fields of `TurnRow`."""
 SILENCE = struct.Struct("=2Q")
 """The row of a long piece of work, or of a stall, in which the process read no frame: end, length."""
-
-DEADLINE = struct.Struct("=3Q")
-"""The row of an ask that came in a frame: id, the time that it had left, and 1 if that frame opened its connection."""
-
-DEPARTURE = struct.Struct("=2Q")
-"""The row of a message that left in a frame: id, time."""
 
 SIZE_BITS = 24
 """A body's place is one number: so many low bits are the size, and the other bits are the offset."""
 
 
 class MessageRow(msgspec.Struct, gc=False):
-    """A message that a process got or sent. Only a message from a frame has a `stamp` and an arrival time, `came`."""
+    """A message that a process got or sent. A message within the process has one row for both of its ends."""
 
     id: int
-    cause: int
+    cause: int = 0
+    root: int = 0
+    stamp: int = 0  # of its letter, or else of the last turn before its entry
+    sent: int = 0  # the end of the turn that has sent it, if that was in this process
+    framed: int = 0  # when its frame came or left
+    handled: int = 0
+    ended: int = 0  # when its handler has ended, or it was dropped
+    answered: int = 0  # when the frame with its answer left or came
+    settled: int = 0  # when its asker took the result
+    time_left: int = 0  # the time until the deadline of an ask in a frame
+    body: int = 0
+    answer: int = 0
+    sender: int = 0
+    target: int = 0
+    kind: int = 0
+    place: int = 0  # for an attempt: the entity's address, without the node
+    flags: int = 0
+    batch: int = 0  # not 0 if it was handled in a batch that another message began
+    first: int = 0  # the index of the first scanned record that has a fact of this row
+    last: int = 0
+
+
+class TurnRow(msgspec.Struct, gc=False):
+    """A turn. `sequence` is the last id that the process had used before it. A short turn has `end` equal to `now`."""
+
+    sequence: int
     stamp: int
-    came: int
-    handled: int
-    body: int
-    sender: int
-    target: int
-    kind: int
-    flags: int
+    now: int
+    end: int
+    actor: int
+    is_boot: int = 0
 
 
 class PublishedTo(msgspec.Struct):
@@ -145,57 +151,66 @@ class SegmentHead(msgspec.Struct, array_like=True):
 
 
 class RecordingScan:
-    """The tables of messages, answers and turns in a recording's last `size_max` bytes. Raises as `file.read` does.
+    """The tables of messages and turns in a recording's last `size_max` bytes. Raises as `file.read` does.
 
-    `part` has the bytes of some segments that were read before, and lists these segments as `segments_of` does.
-
-    With a `root`, the compiled scan also fills `mentions`. It has four numbers for each message or answer of that root:
-    id, cause, the index of the record, and a label. The label is 0 for an answer, and otherwise
-    `kind << 33 | target << 2 | flags & TIMER | 1`.
+    `part` has bytes that were read before, and lists their stretches of records as `segments_of` does.
     """
 
     def __init__(
-        self,
-        path: Path,
-        size_max: int = 1 << 62,
-        *,
-        part: tuple[Any, list[tuple[int, int, int]]] | None = None,
-        root: int = 0,
+        self, path: Path, size_max: int = 1 << 62, *, part: tuple[Any, list[tuple[int, int, int]]] | None = None
     ) -> None:
         self.path = path
-        content, segments = part or segments_of(path)[:2]
+        content, segments = part or entries.segments_of(path)[:2]
         _, start, end = segments[0]
         segments = segments[-max(1, size_max // max(1, end - start)) :]
-        first_ordinal, _, _ = segments[0]
-        self.from_start = first_ordinal == 0
-        # Both scanners take the tables in this order.
-        tables = [bytearray() for _ in range(8)]
-        self.came, self.left, self.answers, self.turns, names, *others = tables
-        self.silences, self.deadlines, self.departures = others
-        self.mentions = bytearray()
+        tables = [bytearray() for _ in range(4)]
+        self.rows, self.turns, names, self.silences = tables
         self.content: bytes | bytearray = content
         if (module := compiled()) is not None:
-            head, self.damaged = module.scan(content, array("Q", chain(*segments)), *tables, self.mentions, root)
+            self._head, self.damaged = module.scan(content, array("Q", chain(*segments)), *tables)
         else:
             scanner = Scanner(*tables)
-            head, self.damaged = scanner.scan(content, segments)
+            self._head, self.damaged = scanner.scan(content, segments)
             self.content = scanner.bodies
         self.names = [self.body(place).decode(errors="replace") for place in array("Q", names)]
+
+    def __len__(self) -> int:
+        return len(self.rows) // MESSAGE.size
+
+    @functools.cached_property
+    def head(self) -> SegmentHead:
+        """The last head that was scanned. Raises `UserError` if there is none, or if it is damaged."""
         try:
-            self.head = msgspec.msgpack.decode(self.body(head), type=SegmentHead)
+            return msgspec.msgpack.decode(self.body(self._head), type=SegmentHead)
         except UNDECODABLE as problem:
-            raise UserError(f"{path}: cannot read the list of recorded nodes: {problem}") from None
-        self.about = self.head.about or RecordingFacts()
+            raise UserError(f"{self.path}: cannot read the list of recorded nodes: {problem}") from None
+
+    @property
+    def about(self) -> RecordingFacts:
+        """The facts in `head`."""
+        return self.head.about or RecordingFacts()
 
     def body(self, place: int) -> bytes:
-        """Return the encoded bytes that a row's `body` field points to."""
+        """Return the encoded bytes that a row's `body` or `answer` points to."""
         offset, size = divmod(place, 1 << SIZE_BITS)
         return bytes(self.content[offset : offset + size])
 
-    def back_from(self, index: int) -> Iterator[MessageRow]:
-        """Yield the messages that arrived before the message with this index, newest first."""
-        for each in reversed(range(index)):
-            yield MessageRow(*MESSAGE.unpack_from(self.came, each * MESSAGE.size))
+    def row(self, index: int) -> MessageRow:
+        """Return a row of the table of messages."""
+        return MessageRow(*MESSAGE.unpack_from(self.rows, index * MESSAGE.size))
+
+    def column(self, field: str) -> memoryview:
+        """Return one field of all rows of messages, or of turns if it begins with `turn.`. Nothing is copied."""
+        kind, form, table = (TurnRow, TURN, self.turns) if "." in field else (MessageRow, MESSAGE, self.rows)
+        index = kind.__struct_fields__.index(field.removeprefix("turn."))
+        wide_count = int(form.format[1:].partition("Q")[0])
+        if index < wide_count:
+            return memoryview(table).cast("Q")[index :: form.size // 8]
+        return memoryview(table).cast("I")[wide_count + index :: form.size // 4]
+
+    def where(self, field: str, values: Container[int]) -> Iterator[int]:
+        """Yield the indices of the rows in which a field has one of some values."""
+        return compress(count(), map(values.__contains__, self.column(field)))
 
 
 @functools.cache
@@ -207,147 +222,319 @@ def compiled() -> Any:
 
 
 class Scanner:
-    """Scans a recording into tables of messages, answers and turns, in Python; `_scan.c` does the same faster.
+    """Scans a recording in Python. `_scan.c` does the same faster, in functions with the same names.
 
     Bodies are copied to `bodies`, since msgspec gives no offsets.
     """
 
     def __init__(self, *tables: bytearray) -> None:
-        self._came, self._left, self._answers, self._turns, self._places, *others = tables
-        self._silences, self._deadlines, self._departures = others
+        self._row_table, self._turn_table, self._places, self._silences = tables
         self.bodies = bytearray()
         self._rows: list[MessageRow] = []
+        self._turns: list[TurnRow] = []
+        self._asks: dict[int, MessageRow] = {}
+        self._tells: dict[tuple[int, int], MessageRow] = {}  # those that came, by id and target
+        self._batches: list[tuple[MessageRow, MessageRow]] = []  # each with the first message of its batch
         self._names: dict[str, int] = {}
         self._mailboxes: dict[str, RecordedMailbox[MessageRow]] = {}
-        self._now = self._head = 0
+        self._turn: TurnRow | None = None  # the present turn, until it has ended
+        self._served: deque[MessageRow] = deque()  # the messages of that turn whose ends a further lap moves
+        self._now = self._head = self._record = self._actor = self._name("")
 
     def scan(self, content: bytes, segments: list[tuple[int, int, int]]) -> tuple[int, int]:
         """Fill the tables. Return the last head's place in `bodies`, and the number of damaged records."""
         damaged = 0
-        for payload in _records(content, segments):
+        for self._record, payload in enumerate(_records(content, segments)):
             try:
                 for entry in msgspec.msgpack.decode(payload):
-                    self._entry(entry)
+                    self._entry(*entry)
             except Exception:  # a damaged entry can raise anything
                 damaged += 1
-        for row in self._rows:  # packed last, since later entries change `handled` and `flags`
-            try:
-                self._came += MESSAGE.pack(*msgspec.structs.astuple(row))
-            except struct.error:
-                damaged += 1
+                self._break_turn()
+        self._finish()
+        for table, form, rows in ((self._row_table, MESSAGE, self._rows), (self._turn_table, TURN, self._turns)):
+            for row in rows:
+                try:
+                    table += form.pack(*msgspec.structs.astuple(row))
+                except struct.error:
+                    damaged += 1
         return self._head, damaged
 
-    def _entry(self, entry: list[Any]) -> None:
-        kind, *fields = entry
-        if kind in (MAIL, SETTLED, INPUT) and entry[BEGUN_TURN] is not None:
-            sequence, _, stamp, self._now = entry[BEGUN_TURN]
-            self._turns += TURN.pack(sequence, stamp, self._now)
-        if kind in (RECEIVED, SENT):
-            _process, _blobs, heard_ns, content = fields
-            if content:
-                self._frame(content, heard_ns, came=kind == RECEIVED)
-        elif kind == MAIL:
-            actor, _turn, count, rows = fields
-            for row in self._mailbox(actor).offer(count, rows):
-                row.handled = self._now
-                row.flags &= ~LOST  # a withdrawn message was only deferred
-        elif kind == TAKEN:
-            actor, count = fields
-            for row in self._mailbox(actor).take_only(count):
-                row.handled = 0
-        elif kind == SETTLED:
-            self._settled(entry[SETTLED_ROWS])
-        elif kind == INPUT:
-            actor, _turn, tag, values = fields
-            self._input(actor, tag, values)
-        elif kind == CHECKPOINT:
-            self._replace_mailbox(entry[ACTOR], entry[CHECKPOINT_ROWS])
-        elif kind == DROPPED and len(fields) == 3:  # a shorter entry does not name the actor
+    def _finish(self) -> None:
+        self._break_turn()
+        for row, first in self._batches:
+            if not row.flags & CANCELLED:
+                row.ended = first.ended
+                row.last = first.last
+                row.flags |= first.flags & AWAITS
+        for row in self._rows:
+            has_answer = row.settled or (row.answered and not row.flags & LEFT)
+            if not (has_answer if row.flags & ASK else row.ended or row.flags & LEFT):
+                row.flags |= OPEN
+        self._rows = [row for row in self._rows if row.kind]  # the others are results of asks that were not scanned
+
+    def _entry(self, kind: int, *fields: Any) -> None:
+        if kind in (entries.MAIL, entries.SETTLED, entries.INPUT) and fields[1] is not None:
+            self._begin_turn(self._name(fields[0]), TurnStart(*fields[1]))
+        if kind in (entries.RECEIVED, entries.SENT):
+            self._frame(*fields[2:], came=kind == entries.RECEIVED)
+        elif kind == entries.MAIL:
+            self._mail(self._mailbox(fields[0]), *fields[2:])
+        elif kind == entries.TAKEN:
+            for row in self._mailbox(fields[0]).take_only(fields[1]):
+                row.handled = row.ended = 0
+        elif kind == entries.SETTLED:
+            self._settled(fields[2])
+        elif kind == entries.INPUT:
+            self._input(fields[0], *fields[2:])
+        elif kind == entries.CHECKPOINT:
+            self._replace_mailbox(fields[0], fields[entries.CHECKPOINT_ROWS - 1])
+        elif kind == entries.DROPPED and len(fields) == 3:  # a shorter entry does not name the actor
             self._dropped(*fields)
-        elif kind == LAP:
-            self._now, number, span_ns, *_ = fields
-            self._answers += ANSWER.pack(number, self._now, 0, WORKED)
-            self._silences += SILENCE.pack(self._now, span_ns)
-        elif kind == STALLED:
+        elif kind == entries.IDLE:
+            self._end_turn()
+        elif kind == entries.LAP:
+            self._lap(*fields[:4])
+        elif kind == entries.STALLED:
             self._silences += SILENCE.pack(*fields[:2])
-        elif kind == HANDLER:
-            state, number, *_ = fields
-            if state <= FINISHED:
-                self._answers += ANSWER.pack(number, self._now, 0, RETURNED if state == FINISHED else AWAITS)
-        elif kind == HEAD:
-            self._head = self._body(entry)
+        elif kind == entries.HANDLER and fields[0] <= BATCHED:
+            self._handler(*fields[:3])
+        elif kind == entries.POSTED:
+            target, is_local, mail = fields
+            self._mail_row(target, mail, 0 if is_local else LEFT)
+        elif kind == entries.HEAD:
+            self._head = self._body([kind, *fields])
 
-    def _mailbox(self, actor: str) -> RecordedMailbox[MessageRow]:
-        if actor not in self._mailboxes:
-            self._mailboxes[actor] = RecordedMailbox(functools.partial(self._row, actor), _placeholder)
-        return self._mailboxes[actor]
+    # --- rows
+    def _add(self, row: MessageRow) -> MessageRow:
+        """Add a row. An ask may have a row already, since it has waited, or has expired, before it left or came."""
+        is_own = row.flags & (FAR | LEFT) != FAR
+        row.root = row.root or row.id
+        row.first = row.last = self._record
+        if is_own:
+            row.sent = self._now if row.flags & TIMER else self._sending_time(row)
+        if not row.flags & FAR and self._turns:
+            row.stamp = self._turns[-1].stamp
+        if is_own and row.flags & ASK and (early := self._asks.get(row.id)):
+            row.flags |= early.flags & ERROR
+            for field in set(MessageRow.__struct_fields__) - {"first", "settled", "answer"}:
+                setattr(early, field, getattr(row, field))
+            return early
+        self._rows.append(row)
+        if row.flags & ASK:
+            self._asks[row.id] = row
+        elif not row.flags & LEFT:
+            self._tells[row.id, row.target] = row
+        return row
 
-    def _dropped(self, first: int, actor: str, count: int) -> None:
-        if count > 0:
-            for row in self._mailbox(actor).drop(first, count):
-                row.flags |= LOST
-        elif withdrawn := self._mailbox(actor).withdraw(first):
-            withdrawn.flags |= LOST
+    def _sending_time(self, row: MessageRow) -> int:
+        before = bisect_left(self._turns, row.id, key=lambda turn: turn.sequence)
+        turn = self._turns[before - 1] if before else None
+        if turn is None or (turn.sequence ^ row.id) >> SEQUENCE_BITS:
+            return self._now if row.flags & LEFT else 0
+        # A letter has the stamp of its turn. Another stamp shows that the real turn is in no recording.
+        is_unrecorded = row.flags & FAR and (turn.stamp ^ row.stamp) & WALL_MASK
+        return self._now if is_unrecorded and turn.actor != row.sender else turn.end
 
-    def _frame(self, content: bytes, heard_ns: int, *, came: bool) -> None:
+    def _changed(self, number: int, target: int = 0) -> MessageRow:
+        """Return the row to which the present record adds a fact. For an unknown message, that row is in no table."""
+        row = self._asks.get(number) or self._tells.get((number, target)) or MessageRow(0)
+        row.last = self._record
+        return row
+
+    def _ask(self, row: MessageRow, links: Any, flags: int, *, is_stream: bool, asker_count: int = 0) -> None:
+        """Take the facts of an ask. The chain of a row ends with the asker, which that of a letter lacks."""
+        row.flags |= ASK
+        if len(links) == 2 + asker_count and links[1][0] == TOLD:
+            row.flags |= KEPT
+        if (place := place_in(links)) is not None:
+            row.flags |= ATTEMPT
+            row.place = self._name(place)
+        if flags & ACCEPTANCE:
+            row.flags |= JOB
+        if is_stream:
+            row.flags |= STREAM
+
+    def _frame(self, heard_ns: int, content: bytes | None, *, came: bool) -> None:
+        if came:
+            self._now = heard_ns
+        if not content:
+            return
         frame = decode_frame(content)
+        flags = FAR | (0 if came else LEFT) | (RENEWED if frame.sequence == 1 else 0)
         for letter in unbundled(frame.letters):
             kind = frame.names[letter.kind]
             if kind.startswith(("$reply", "$error")):
-                flags = FAR if came else FAR | LEFT
-                if kind.startswith("$error"):
-                    flags |= FAILED
-                self._answers += ANSWER.pack(letter.id, heard_ns if came else self._now, self._body(letter.body), flags)
-            if kind.startswith("$"):
-                continue
-            for target in targets_of(frame.names[letter.target]):
-                names = self._name(frame.names[letter.sender]), self._name(target), self._name(kind)
-                flags = FAR if letter.ask is None else FAR | ASK
+                self._answer(self._changed(letter.id), letter.body, ERROR if kind.startswith("$error") else 0)
+            for target in () if kind.startswith("$") else targets_of(frame.names[letter.target]):
                 for each in unfolded([letter]):
-                    fields = (each.id, each.cause, each.hlc, heard_ns, 0, self._body(each.body), *names, flags)
+                    row = MessageRow(each.id, each.cause, each.root, each.hlc, framed=self._now, flags=flags)
+                    self._describe(row, frame.names[letter.sender], target, kind, each.body)
+                    if (ask := letter.ask) is not None:
+                        self._ask(row, ask.chain, ask.flags, is_stream=ask.is_stream)
+                        row.time_left = max(0, ask.left_ns)
+                    self._add(row)
                     if came:
-                        self._mailbox(target).arrive(self._add(*fields))
-                    else:
-                        self._left += MESSAGE.pack(*fields)
-                        self._departures += DEPARTURE.pack(each.id, self._now)
-                    if came and letter.ask is not None:
-                        self._deadlines += DEADLINE.pack(each.id, max(0, letter.ask.left_ns), frame.sequence == 1)
+                        self._mailbox(target).arrive(row)
 
-    def _row(self, target: str, row: list[Any]) -> MessageRow:
-        number, cause, _, sender, wire, body, *more = row
-        if wire == Opaque.wire and body.__class__ is list:
-            wire, body = body
-        names = self._name(sender or ""), self._name(target), self._name(wire)
-        return self._add(number, cause, 0, 0, 0, self._body(body), *names, ASK if more and more[0] else 0)
+    def _answer(self, row: MessageRow, body: Any, flags: int) -> None:
+        if not (row.answered or row.settled):  # an answer after a timeout does not count
+            row.answered = self._now
+            row.answer = self._body(body)
+            row.flags |= flags
 
-    def _replace_mailbox(self, actor: str, rows: list[Any] | None) -> None:
-        """Replace an actor's mailbox by the rows of a start or a checkpoint. Messages that are known keep their row."""
-        if rows is not None:
-            mailbox = self._mailbox(actor)
-            mailbox.replace([mailbox.waiting(row[0]) or self._row(actor, row) for row in rows])
+    def _mail_row(self, target: str, fields: list[Any], flags: int = 0) -> MessageRow:
+        mail = named(MailRow, fields)
+        wire, body = mail.body if mail.wire == Opaque.wire and mail.body.__class__ is list else (mail.wire, mail.body)
+        row = MessageRow(mail.id, mail.cause, mail.root, flags=flags)
+        self._describe(row, mail.sender or "", target, wire, body)
+        if mail.ask:
+            ask = named(AskRow, mail.ask)
+            self._ask(row, ask.chain, ask.flags, is_stream=ask.is_stream is True, asker_count=1)
+        return self._add(row)
+
+    def _settled(self, results: list[Any]) -> None:
+        for result in results:
+            if result.__class__ is int:  # a frame has the answer
+                self._changed(result).settled = self._now
+            elif result.__class__ is list and result[2:] and (result[0] or 0) >> SEQUENCE_BITS and result[1] != "value":
+                number, how, content, *_ = result
+                if how == "error" and number not in self._asks:  # it has expired before its row was written
+                    self._add(MessageRow(number, flags=ASK))
+                row = self._changed(number)
+                row.settled = self._now
+                row.answer = self._body(content[1] if how == "opaque" else content)
+                row.flags = row.flags & ~ERROR | (ERROR if how == "error" else 0)
 
     def _input(self, name: str, tag: str, values: list[Any]) -> None:
-        if len(values) < 6:  # the values of a start or a timer could not be recorded
+        actor = self._name(name)
+        if tag == "cancel":
+            row = self._changed(values[0], actor)
+            row.flags |= CANCELLED
+            row.ended = row.ended if row.flags & AWAITS else self._now
+        elif len(values) < len(BootRow._fields):  # the values could not be recorded
             return
-        if tag == "boot":
+        elif tag == "boot":
+            if self._turn is not None and self._actor == actor:
+                self._turn.is_boot = 1
             self._replace_mailbox(name, named(BootRow, values).mailbox)
         elif tag == "timer":
             timer = named(TimerRow, values)
-            actor = self._name(name)
-            body = self._body(timer.body)
-            self._add(timer.id, timer.cause, 0, 0, self._now, body, actor, actor, self._name(timer.wire), TIMER)
+            row = MessageRow(timer.id, timer.cause, timer.root, flags=TIMER)
+            self._describe(row, name, name, timer.wire, timer.body)
+            self._begin(self._add(row))
+        elif tag == entries.ROUTED:
+            self._mail_row(name, RoutedRow.of(values).mail, LEFT | FOR_ENTITY)
+        elif tag == "handled":  # an entity has handled an attempt; the row begins as that of a timer
+            self._serve(self._changed(named(TimerRow, values).id, self._actor))
 
-    def _settled(self, rows: list[Any]) -> None:
-        for row in rows:
-            # Only local answers count: not an id whose answer is in a frame, an operation's result, or a sync.
-            if row.__class__ is list and row[2:] and row[0] is not None and row[1] != "value":
-                number, outcome, content, *_ = row
-                body = self._body(content[1] if outcome == "opaque" else content)
-                self._answers += ANSWER.pack(number, self._now, body, FAILED if outcome == "error" else 0)
+    # --- mailboxes
+    def _mailbox(self, actor: str) -> RecordedMailbox[MessageRow]:
+        if actor not in self._mailboxes:
+            self._mailboxes[actor] = RecordedMailbox(functools.partial(self._mail_row, actor), lambda _: MessageRow(0))
+        return self._mailboxes[actor]
 
-    def _add(self, *fields: int) -> MessageRow:
-        self._rows.append(MessageRow(*fields))
-        return self._rows[-1]
+    def _mail(self, mailbox: RecordedMailbox[MessageRow], offered: int, listed: Any) -> None:
+        for row in mailbox.offer(offered, listed):
+            self._begin(row)
+        for row in mailbox.arrived() if mailbox.has_unread_batch else ():
+            row.flags |= UNSURE
+
+    def _dropped(self, first: int, actor: str, dropped_count: int) -> None:
+        mailbox = self._mailbox(actor)
+        if dropped_count:
+            mailbox.drop(first, dropped_count)
+        elif mailbox.withdraw(first) is None:
+            return
+        for number in range(first, first + min(max(1, dropped_count), DROPS_BACK)):
+            row = self._changed(number, self._name(actor))
+            row.flags |= DEAD if dropped_count else WITHDRAWN
+            row.ended = self._now
+
+    def _replace_mailbox(self, actor: str, listed: list[Any] | None) -> None:
+        """Replace an actor's mailbox by the rows of a start or a checkpoint. Messages that are known keep their row."""
+        if listed is not None:
+            mailbox = self._mailbox(actor)
+            mailbox.replace([mailbox.waiting(each[0]) or self._mail_row(actor, each) for each in listed])
+
+    # --- turns and handlers
+    def _begin_turn(self, actor: int, when: TurnStart) -> None:
+        if self._turn is not None and self._turn.stamp == when.stamp:  # an entity, or a child's start, within that turn
+            return
+        self._end_turn()
+        self._turn = TurnRow(when.sequence, when.stamp, when.now_ns, when.now_ns, actor)
+        self._turns.append(self._turn)
+        self._now = when.now_ns
+        self._actor = actor
+
+    def _end_turn(self) -> None:
+        self._turn = None
+        self._served.clear()
+
+    def _break_turn(self) -> None:
+        """End a turn whose end is not recorded. So its handlers are not known to have returned."""
+        for row in self._served:
+            if not row.flags & (AWAITS | CANCELLED | DEAD):
+                row.ended = 0
+        self._end_turn()
+
+    def _begin(self, row: MessageRow) -> None:
+        row.handled = self._now
+        row.ended = 0
+        row.last = self._record
+        row.flags &= ~(DEAD | WITHDRAWN | UNSURE)  # a withdrawn message was only deferred
+        if not row.flags & ATTEMPT:  # a shard only takes an attempt, and its entity handles it later
+            self._serve(row)
+
+    def _serve(self, row: MessageRow) -> None:
+        if row.kind:
+            row.ended = self._now
+            self._served.append(row)
+
+    def _lap(self, end: int, number: int, span_ns: int, work: int) -> None:
+        """Move the ends of a turn's messages. Those before the handler that has worked so long had ended already."""
+        self._now = end
+        self._silences += SILENCE.pack(end, span_ns)
+        if self._turn is None:
+            return
+        self._turn.end = end
+        served = self._served
+        before = self._served_at(number) if work == IN_HANDLER else 0
+        while 0 < before < len(served) and served[before].batch:
+            before -= 1
+        for _ in range(before):
+            served.popleft()
+        for row in served:
+            if row.ended:
+                row.ended = end
+                row.last = self._record
+
+    def _served_at(self, number: int) -> int:
+        return next((index for index, row in enumerate(self._served) if row.id == number), len(self._served))
+
+    def _handler(self, state: int, number: int, batch_size: int = 0) -> None:
+        row = self._changed(number, self._actor)
+        if state == FINISHED:
+            self._serve(row)
+        elif state == QUEUED:
+            row.handled = row.ended = 0
+        elif state == BEGUN:
+            self._begin(row)
+        elif state == BATCHED:
+            first = self._served_at(number)
+            for each in islice(self._served, first + 1, first + batch_size):
+                each.batch = 1
+                self._batches.append((each, row))
+        else:
+            row.flags |= AWAITS
+            row.ended = 0
+
+    # --- names and bodies
+    def _describe(self, row: MessageRow, sender: str, target: str, kind: str, body: Any) -> None:
+        row.sender = self._name(sender)
+        row.target = self._name(target)
+        row.kind = self._name(kind)
+        row.body = self._body(body)
 
     def _name(self, name: str) -> int:
         if name not in self._names:
@@ -360,11 +547,6 @@ class Scanner:
         content = msgspec.msgpack.encode(value)
         self.bodies += content
         return 0 if len(content) >> SIZE_BITS else offset << SIZE_BITS | len(content)  # too long: an empty body
-
-
-def _placeholder(_number: int) -> MessageRow:
-    """Return a row that is in no table, for a message whose frame is not in the recording."""
-    return MessageRow(0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 
 
 def _records(content: bytes, segments: list[tuple[int, int, int]]) -> Iterator[bytes]:

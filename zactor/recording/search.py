@@ -129,9 +129,9 @@ class EntrySearch:
         return self._index(number).bounds[-1] if segment is self.segments[-1] else segment.end - segment.offset
 
     def scan(self) -> RecordingScan:
-        """Return the scan of all segments. Raises `UserError` if no head can be read."""
+        """Return the scan of all segments."""
         if self._is_restricted or len(self._bytes) <= RING_BYTES:
-            return self.scan_of(range(len(self.segments)))
+            return self._scan_of([(number, FIRST_RECORD, self.size_of(number)) for number in range(len(self.segments))])
         # A full recording may exceed the memory, so it is mapped. Its process cuts off only what follows the records.
         segments = [
             (each.ordinal, each.offset + FIRST_RECORD, each.offset + self.size_of(number))
@@ -139,36 +139,35 @@ class EntrySearch:
         ]
         return RecordingScan(self.path, part=(segments_of(self.path)[0], segments))
 
-    def scan_of(self, numbers: Iterable[int], root: int = 0) -> RecordingScan:
-        """Return the scan of some segments, which must be in order. `RecordingScan` explains `root`."""
-        numbers = list(numbers)
-        content = mmap.mmap(-1, sum(map(self.size_of, numbers)), mmap.MAP_PRIVATE)
+    def scan_between(self, first: Place, end: Place) -> RecordingScan:
+        """Return the scan of the records from the place `first` up to the place `end`."""
+        stretches = []
+        for number in range(first[0], end[0] + 1):
+            bounds = self._index(number).bounds
+            start = bounds[first[1] if number == first[0] else 0]
+            stretches.append((number, start, bounds[end[1] if number == end[0] else -1]))
+        return self._scan_of(stretches)
+
+    def _scan_of(self, stretches: list[tuple[int, int, int]]) -> RecordingScan:
+        """Return the scan of some stretches of records. Each has the index of its segment, and two offsets in that."""
+        content = mmap.mmap(-1, 1 + sum(end - start for _, start, end in stretches), mmap.MAP_PRIVATE)
         with contextlib.suppress(AttributeError, OSError):  # the faults of small pages take as long as the scan
             content.madvise(getattr(mmap, "MADV_HUGEPAGE"))  # noqa: B009 - only Linux has it
         segments = []
-        for number in numbers:
-            start = content.tell()
-            content.write(self._content(number))
-            segments.append((self.segments[number].ordinal, start + FIRST_RECORD, content.tell()))
-        return RecordingScan(self.path, part=(content, segments), root=root)
+        for number, start, end in stretches:
+            at = content.tell()
+            content.write(memoryview(self._content(number))[start:end])
+            segments.append((self.segments[number].ordinal, at, content.tell()))
+        return RecordingScan(self.path, part=(content, segments))
 
     # --- searches
-    def find(self, *needles: bytes, among: list[int] | None = None) -> Iterator[tuple[Place, Payload]]:
-        """Yield the entries of the records that contain a needle, oldest first, each with its record's place.
+    def find(self, needle: bytes) -> Iterator[tuple[Place, Payload]]:
+        """Yield the entries of the records that contain `needle`, oldest first, each with its record's place."""
+        for number in range(len(self.segments)):
+            yield from self.at(self.places_with(needle, number))
 
-        `among` limits the search to the segments with these indices.
-        """
-        for number in range(len(self.segments)) if among is None else among:
-            yield from self.at(sorted({place for needle in needles for place in self.places_with(needle, number)}))
-
-    def find_after(self, needle: bytes, place: Place) -> Iterator[tuple[Place, Payload]]:
-        """Yield the entries of the records from `place` on that contain `needle`."""
-        first, index = place
-        for number in range(first, len(self.segments)):
-            yield from self.at(self.places_with(needle, number, index if number == first else 0))
-
-    def find_back(self, needle: bytes, among: list[int] | None = None) -> Iterator[Iterator[tuple[Place, Payload]]]:
-        """Yield an iterator of entries for each record that contains `needle`, newest record first."""
+    def places_back(self, needle: bytes, among: list[int] | None = None) -> Iterator[Place]:
+        """Yield the places of the records that contain `needle`, newest first. `among` has the segments to search."""
         for number in reversed(range(len(self.segments)) if among is None else among):
             content = self._content(number)
             at = content.rfind(needle)
@@ -176,27 +175,23 @@ class EntrySearch:
                 bounds = self._index(number).bounds
                 index = bisect_right(bounds, at) - 1
                 if 0 <= index < len(bounds) - 1:
-                    yield self.at([(number, index)])
+                    yield number, index
                 at = content.rfind(needle, 0, bounds[index] if index >= 0 else 0)
 
-    def places_with(self, needle: bytes, number: int, first: int = 0) -> Iterator[Place]:
-        """Yield the places of the records of a segment that contain `needle`, from the record `first` on."""
+    def places_with(self, needle: bytes, number: int) -> Iterator[Place]:
+        """Yield the places of the records of a segment that contain `needle`."""
         searched = needle, self.segments[number].offset
         if searched in self._misses:
             return
         content = self._content(number)
-        at = content.find(needle, self._index(number).bounds[first] if first else FIRST_RECORD)
-        if at < 0 and not first:
+        at = content.find(needle, FIRST_RECORD)
+        if at < 0:
             self._misses.add(searched)
         bounds = self._index(number).bounds if at >= 0 else [0]
         while 0 <= at < bounds[-1]:
             following = bisect_right(bounds, at)
             yield number, following - 1
             at = content.find(needle, bounds[following])
-
-    def count(self, needle: bytes, number: int) -> int:
-        """Return how often a segment contains `needle`."""
-        return self._content(number).count(needle)
 
     def at(self, places: Iterable[Place]) -> Iterator[tuple[Place, Payload]]:
         """Yield the entries of the records at these places, each with its record's place."""
@@ -235,9 +230,14 @@ class EntrySearch:
             index += self._count(number)
         return number, max(index, 0)
 
-    def distance(self, first: Place, last: Place) -> int:
-        """Return how many records `last` lies after `first`, which is not in a later segment."""
-        return sum(map(self._count, range(first[0], last[0]))) + last[1] - first[1]
+    def behind(self, place: Place, count: int) -> Place:
+        """Return the place of the record that lies `count` records after `place`, or else the end."""
+        number, index = place
+        index += count
+        while number < len(self.segments) - 1 and index >= self._count(number):
+            index -= self._count(number)
+            number += 1
+        return number, min(index, self._count(number))
 
     def oldest(self) -> int:
         """Return the index of the oldest segment that has not been overwritten or removed by now."""
@@ -261,9 +261,9 @@ class EntrySearch:
         numbers = range(self.oldest(), len(self.segments))
         return any(self._index(number).damaged or self._breaks_off(number) for number in numbers)
 
-    def has_hole(self) -> bool:
-        """Return whether damage hides the rest of a segment."""
-        return any(map(self._breaks_off, range(len(self.segments))))
+    def has_hole(self, first: int) -> bool:
+        """Return whether damage hides the rest of a segment, from the segment with the index `first` on."""
+        return any(map(self._breaks_off, range(first, len(self.segments))))
 
     def has_end_mark(self) -> bool:
         """Return whether the file ends as a running or killed process leaves it, and is neither closed nor cut."""
@@ -363,7 +363,10 @@ class EntrySearch:
 
 def turn_of(entry: Payload) -> TurnStart | None:
     """Return the start of the turn that begins with this entry, or None."""
-    return TurnStart(*entry[TURN]) if entry[KIND] in (MAIL, SETTLED, INPUT) and entry[TURN] else None
+    with contextlib.suppress(IndexError, msgspec.ValidationError):  # the entry makes no sense
+        if entry[KIND] in (MAIL, SETTLED, INPUT) and entry[TURN]:
+            return msgspec.convert(entry[TURN], TurnStart)
+    return None
 
 
 def _reading_ns(entry: Payload) -> int:
@@ -376,7 +379,7 @@ def _reading_ns(entry: Payload) -> int:
 
 def _decoded(payload: bytes) -> list[Payload]:
     try:
-        return decode_entries(payload)
+        return [entry for entry in decode_entries(payload) if entry.__class__ is list and entry]
     except msgspec.MsgspecError:
         return []
 

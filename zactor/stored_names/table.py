@@ -88,14 +88,14 @@ PLACES = {
     ("zactor.clocks", "zactor.clocks"): "bounds clock kalman leaps paths status steps",
     ("zactor.contracts", "zactor.contracts"): "inputs model",
     ("zactor.debug", "zactor.debug"): (
-        "changes clocks commands coverage crashes dead_letters diagram_steps diff envelopes hops large_trees"
-        " log_fields outcome packet_texts requests run runlog sim_info snapshot_texts snapshots spans surroundings"
-        " verdicts watch whatif"
+        "changes clocks commands coverage crashes dead_letters diagram_steps diff envelopes log_fields messages"
+        " outcome packet_texts process_ends requests run run_message runlog sightings sim_info snapshot_texts"
+        " snapshots spans surroundings verdicts watch whatif"
     ),
     ("zactor.debug.capture", "zactor.debug.capture"): "listeners records",
     ("zactor.debug.diagnosis", "zactor.debug.diagnosis"): "causes facts findings history",
-    ("zactor.debug.profile", "zactor.debug.profile"): "model resources",
-    ("zactor.debug.request", "zactor.debug.request"): "arrival delays fates model processes timed_scan turns",
+    ("zactor.debug.profile", "zactor.debug.profile"): "gathering model resources",
+    ("zactor.debug.request", "zactor.debug.request"): "arrival delays model processes summary turns",
     ("zactor.durability", "zactor.stateful.durable"): (
         "attempt_hooks attempts attributes client_sessions commits context continuity delivery draining durable_asks"
         " entries export idempotency idempotent_answers journal_state journaled journals kept_shapes=kept_conversion"

@@ -37,3 +37,12 @@ def cut_after(text: str, length: int) -> str:
     if len(text) <= length:
         return text
     return f"{text[:length]}..."
+
+
+def span_text(span_ns: int) -> str:
+    """Return a time with about three digits: `0.4 ms`, `769 ms`, `3.01 s`."""
+    if span_ns < 9_950_000:
+        return f"{span_ns / 1e6:.1f} ms"
+    if span_ns < 999_500_000:
+        return f"{span_ns / 1e6:.0f} ms"
+    return f"{span_ns / 1e9:.2f} s" if span_ns < 10**11 else f"{span_ns / 1e9:.0f} s"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zactor.clients.topology_client import TopologyClient
-from zactor.debug.messages import VIEWER
+from zactor.debug.request.listing import VIEWER
 
 
 class ViewerClient(TopologyClient):

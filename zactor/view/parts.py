@@ -18,6 +18,7 @@ from zactor.debug.handler_source import source_of
 from zactor.debug.run import PROGRAMS, RunFolder, RunNode, shown_level
 from zactor.debug.spans import LogMark, Span
 from zactor.kernel.formats.wire import gateway_prefix
+from zactor.recording.scan import ASK, FAR, TIMER
 from zactor.values.words import encode
 from zactor.view.requests import PageRequests
 
@@ -30,6 +31,9 @@ LINES_MAX = 50_000
 CHUNK = 1024
 
 SECOND_NS = 10**9
+
+MARKS = {"lost": 8, "failed": 16, "crashed": 16, "refused": 64}
+"""The flags by which `page/run.js` knows an outcome."""
 
 RANKS = {"warning": 1, "error": 2}
 
@@ -44,7 +48,7 @@ class Parts:
         self.is_live = is_live
         self.can_replay = False  # whether the page may ask its server for the changes of a message
         self._origin_ns = run.note.wall_ns or run.first_ns // SECOND_NS * SECOND_NS
-        self._requests = PageRequests(run, span, self._origin_ns, is_running=is_live)
+        self._requests = PageRequests(run, span, self._origin_ns)
         rows = run.messages.sent_between(*span)
         self.rows = rows[-MESSAGES_MAX:]
         self._lines = [line for line in run.lines if self._since_ns <= line.at_ns <= self._until_ns]
@@ -95,14 +99,9 @@ class Parts:
         yield causes.astype("<i4", copy=False)
         for names in (messages.sender, messages.target, messages.kind):
             yield names[rows].astype("<u4", copy=False)
-        ending = (messages.flags[rows] & 1).astype("<u4")
-        ending[messages.flags[rows] & 64 != 0] = 2
-        ending[messages.flags[rows] & 8 != 0] = 3
-        for index, row in enumerate(self._run.endings, 4):
-            if row in self.rows:
-                ending[row - rows.start] = index
-        yield ending
-        yield messages.flags[rows]
+        yield messages.ending[rows].astype("<u4", copy=False)
+        marks = np.array([MARKS.get(each.outcome, 0) for each in messages.endings], "u1")
+        yield (messages.flags[rows] & (ASK | TIMER | FAR)).astype("u1") | marks[messages.ending[rows]]
 
     def _about(self) -> dict[str, Any]:
         run = self._run
@@ -150,13 +149,7 @@ class Parts:
             "shipped": [messages.contents.is_inner(node.name, node.name, "") for node in nodes],
             "names": messages.names,
             "lanes": [lanes.get(home, -1) for home in homes],
-            "endings": [
-                *({"outcome": each, "text": ""} for each in ("handled", "answered", "refused")),
-                *(
-                    {"outcome": text.partition(":")[0].lower(), "text": text}
-                    for text in ("LOST: it was not seen to arrive, or was dropped", *run.endings.values())
-                ),
-            ],
+            "endings": [each._asdict() for each in messages.endings],
             "spans": [self._of_span(span, lanes) for span in run.spans if span.node in lanes],
             "lines": [self._of_line(line, lanes) for line in self._lines if id(line) in kept],
             "handlers": [

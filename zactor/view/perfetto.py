@@ -47,6 +47,8 @@ def trace(run: RunFolder, span: tuple[int, int]) -> Iterator[bytes]:
     tracks = _Tracks(run.note.wall_ns)
     for row in run.messages.sent_between(since_ns, until_ns):
         yield from _message(run, row, tracks)
+    for gap in run.gaps:
+        yield tracks.event(("missing",), max(run.first_ns, since_ns), INSTANT, _about("gap", gap, {}))
     for line in run.lines:
         if since_ns <= line.at_ns <= until_ns:
             node = line.node if line.node.startswith("@") else run.track(line.node)
@@ -75,7 +77,8 @@ def _message(run: RunFolder, row: int, tracks: _Tracks) -> Iterator[bytes]:
     number = {"id": format_id(messages.id.item(row))}
     cause = messages.cause.item(row)
     sent_ns = messages.sent.item(row)
-    facts = number | {"from": sender, "to": target, "content": messages.text(row), "ending": run.ending(row)}
+    facts = number | {"from": sender, "to": target, "content": messages.text(row)}
+    facts["outcome"], facts["ending"] = messages.ending_of(row)
     facts["cause"] = format_id(cause) if cause else ""
     if messages.flags[row] & TIMER:
         yield tracks.event(sink, sent_ns, INSTANT, _about("timer", name, facts))

@@ -17,7 +17,6 @@ from zactor.debug.request import sentences
 from zactor.debug.request.folding import folded, order_text, shared_answer, shared_node, shared_text, span_of
 from zactor.debug.request.listing import requests_in
 from zactor.debug.request.model import (
-    BAD_FATES,
     DelayReason,
     ListedRequest,
     NamedMessage,
@@ -28,9 +27,10 @@ from zactor.debug.request.model import (
 from zactor.debug.request.reading import read_request
 from zactor.debug.run import RunFolder
 from zactor.debug.trace import Traces
+from zactor.debug.verdicts import BAD_FATES
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
-from zactor.values.phrases import cut_after
+from zactor.values.phrases import cut_after, span_text
 
 LATEST_MAX = 20_000
 NOTABLE_MAX = 1_000
@@ -54,18 +54,22 @@ DAMAGE = (LookupError, TypeError, ValueError, AttributeError, OverflowError, msg
 class PageRequests:
     """Reads the requests that began within `span`, when they are first needed. Times count from `origin_ns`."""
 
-    def __init__(self, run: RunFolder, span: tuple[int, int], origin_ns: int, *, is_running: bool) -> None:
+    def __init__(self, run: RunFolder, span: tuple[int, int], origin_ns: int) -> None:
         self._run = run
         self._span = span
         self._origin_ns = origin_ns
-        self._is_running = is_running
         self._problem = ""
         self._lock = threading.Lock()  # `Traces` keeps the state of its last tree
 
     def listing(self, rows: range) -> dict[str, Any]:
         """Return the list of requests, oldest first. Each has its place among `rows`, the page's messages, or -1."""
         kept = {each.id for each in self._notable()[:NOTABLE_MAX] + self._listed[-LATEST_MAX:]}
-        requests = [self._of_listed(each, rows) for each in self._listed if each.id in kept]
+        listed = [(each, self._run.messages.find(each.id)) for each in self._listed if each.id in kept]
+        passed = self._run.passed_nodes([row for _, own in listed for row in own])
+        requests = [
+            self._of_listed(each, own, rows) | {"passed": sorted(set().union(*(passed[row] for row in own)))}
+            for each, own in listed
+        ]
         return {"requests": requests, "count": len(self._listed), "savedMax": SAVED_MAX, "problem": self._problem}
 
     def saved_ids(self) -> list[str]:
@@ -82,8 +86,8 @@ class PageRequests:
         with self._lock:
             try:
                 number = parse_id(message)
-                traces = self._traces
-                if traces is None or (root := traces.root_of(number)) is None:
+                traces = self._run.traces
+                if (root := traces.root_of(number)) is None:
                     return {"problem": f"The recordings have no message {message}. It may have been overwritten."}
                 return _PageWaterfall(traces, read_request(traces, root, number)).whole(self._origin_ns)
             except UserError as problem:
@@ -92,19 +96,15 @@ class PageRequests:
                 return {"problem": f"This request cannot be read. A recording may be damaged: {problem!r}"}
 
     @functools.cached_property
-    def _traces(self) -> Traces | None:
-        return self._run.traces(is_running=self._is_running)
-
-    @functools.cached_property
     def _listed(self) -> list[ListedRequest]:
         since_ns, until_ns = self._span
         try:
             with self._lock:
-                found = requests_in(self._traces, scans=self._run.excerpts) if self._traces else []
+                found = requests_in(self._run.traces, scans=self._run.scans)
         except (UserError, *DAMAGE) as problem:
             self._problem = f"The requests cannot be listed. A recording may be damaged: {problem!r}"
             return []
-        if found and self._traces and self._traces.lacks_times():
+        if found and self._run.traces.lacks_times():
             self._problem = "An older zactor did not record the ends of turns, so requests may have taken longer."
         return [each for each in found if since_ns <= each.start_ns <= until_ns]
 
@@ -115,16 +115,15 @@ class PageRequests:
         others = [each for each in slowest if not (each.outcome == "failed" or each.has_failure)]
         return [each for pair in zip_longest(failed, others) for each in pair if each is not None]
 
-    def _of_listed(self, request: ListedRequest, rows: range) -> dict[str, Any]:
+    def _of_listed(self, request: ListedRequest, own: list[int], rows: range) -> dict[str, Any]:
         return {
             "id": format_id(request.id),
-            "row": next((row - rows.start for row in self._run.messages.find(request.id) if row in rows), -1),
+            "row": next((row - rows.start for row in own if row in rows), -1),
             "name": request.name,
             "node": request.node,
-            "passed": [self._run.track(request.node)],
             "time": request.start_ns - self._origin_ns,
             "duration": request.span_ns,
-            "took": sentences.span_text(request.span_ns) if request.is_exact else "unknown",
+            "took": span_text(request.span_ns) if request.is_exact else "unknown",
             "outcome": "hid a failure" if request.outcome == "ok" and request.has_failure else request.outcome,
         }
 
@@ -143,14 +142,14 @@ class _PageWaterfall:
         notes = list(self._traces.problems)
         if waterfall.folds:
             notes.append(f"Folded: {sentences.folds_text(waterfall.folds)}.")
-        if self._traces.left_out:
-            notes.append(f"{self._traces.left_out:,} further messages are left out.")
-        hops = [row.message.hop for row in waterfall.rows]
-        hops += [each.hop for each in request.messages if each.path_ns or not each.is_inner]
+        if request.left_out:
+            notes.append(f"{request.left_out.total():,} further messages are left out.")
+        messages = [row.message for row in waterfall.rows]
+        messages += [each for each in request.messages if each.path_ns or not each.is_inner]
         return {
-            "text": sentences.message_text(request.subject.hop, self._traces.contents, TEXT_LENGTH_MAX),
+            "text": sentences.message_text(request.subject, self._traces.contents, TEXT_LENGTH_MAX),
             "outcome": cut_after(sentences.outcome_of(request), 2 * TEXT_LENGTH_MAX),
-            "isBad": request.subject.fate in BAD_FATES,
+            "isBad": request.outcome == "failed",
             "time": request.start_ns - origin_ns,
             "duration": request.end_ns - request.start_ns,
             "reasons": list(self._reasons()),
@@ -158,12 +157,16 @@ class _PageWaterfall:
             "legend": {sort: words for sort, words in sentences.SORT_WORDS.items() if sort in sorts},
             "notes": notes,
             "logged": sorted({str(event.get("message_id")) for event in request.events}),
-            "path": list(dict.fromkeys((hop.sender, hop.target) for hop in hops if hop.wire and not hop.is_timer)),
+            "path": list(
+                dict.fromkeys(
+                    (message.sender, message.target) for message in messages if message.wire and not message.is_timer
+                )
+            ),
         }
 
     def _reasons(self) -> Iterator[dict[str, Any]]:
         if (trouble := sentences.first_trouble(self._request)) is not None:
-            link = [format_id(trouble.hop.id)], trouble.hop.target
+            link = [format_id(trouble.id)], trouble.target
             yield {"sort": "trouble", "text": sentences.trouble_text(trouble), "link": link}
         for reason in sentences.main_reasons(self._request):
             for lead, each in sentences.with_causes(reason):
@@ -172,21 +175,20 @@ class _PageWaterfall:
 
     def _row(self, row: WaterfallRow) -> dict[str, Any]:
         message = row.message
-        hop = message.hop
         span_ns = span_of(row)
         answer = shared_answer(row)
         note = "" if message is self._request.subject else sentences.note_of(message)  # the outcome has that note
         note = "; ".join(filter(None, (note, order_text(row))))
         return {
-            "link": ([format_id(each.id) for each in (hop, *reversed(hop.tries))], hop.target),
+            "link": ([format_id(each.id) for each in (message, *reversed(message.tries))], message.target),
             "node": shared_node(row),
-            "text": shared_text(row, sentences.message_text(hop, self._traces.contents, TEXT_LENGTH_MAX)),
+            "text": shared_text(row, sentences.message_text(message, self._traces.contents, TEXT_LENGTH_MAX)),
             "answer": "" if answer in (None, "null") else cut_after(str(answer), TEXT_LENGTH_MAX),
             "note": cut_after(note, 2 * TEXT_LENGTH_MAX),
             "isBad": message.fate in BAD_FATES,
             "depth": row.depth,
             "times": row.times,
-            "took": "unknown" if span_ns is None else sentences.span_text(span_ns),
+            "took": "unknown" if span_ns is None else span_text(span_ns),
             "start": None if message.start_ns is None else message.start_ns - self._request.start_ns,
             "end": None if message.end_ns is None else message.end_ns - self._request.start_ns,
             "parts": [self._part(part) for part in row.parts],
@@ -196,12 +198,12 @@ class _PageWaterfall:
         rows = []
         depths: dict[int, int] = {}
         for message in row.folded[:FOLDED_MAX]:
-            parts = [part for part in row.parts if part.row == message.hop.id] if message.path_ns else []
-            if message.hop.is_timer and message.hop.cause in depths:  # else a chain of ticks is a staircase
-                depth = depths[message.hop.cause]
+            parts = [part for part in row.parts if part.row == message.id] if message.path_ns else []
+            if message.is_timer and message.cause in depths:  # else a chain of ticks is a staircase
+                depth = depths[message.cause]
             else:
-                depth = depths.get(message.hop.cause, row.depth) + 1
-            depths[message.hop.id] = depth
+                depth = depths.get(message.cause, row.depth) + 1
+            depths[message.id] = depth
             rows.append(self._row(WaterfallRow(message, depth, parts=parts)))
         return {"folded": rows, "foldedCount": len(row.folded)}
 

@@ -9,7 +9,6 @@ from typing import Annotated
 import typer
 
 from zactor.cli import terminal
-from zactor.cli.commands.trace import traces_of
 from zactor.cli.common import (
     DirOption,
     NodeOption,
@@ -73,15 +72,13 @@ def diagram(
     form = form or SUFFIXES.get(output.suffix if output else "", "text")
     if form not in FORMATS:
         raise UserError(f"--format takes {', '.join(FORMATS)}, not {form!r}")
-    home, where = place_of(run, topology, folder)
-    whole = read_run(where)
+    whole = read_run(*place_of(run, topology, folder))
     is_fitted = form == "text" and not is_whole and (output is None or str(output) == "-")
     columns = screen_columns()
     if is_fitted and message and not (since or until or node):
         number = whole.messages.id.item(whole.rows_of(message)[0])
-        traces = traces_of(home, where)
-        if (root := traces.root_of(number)) is not None:
-            waterfall = folded(read_request(traces, root, number), ROWS_MAX)
+        if (root := whole.traces.root_of(number)) is not None:
+            waterfall = folded(read_request(whole.traces, root, number), ROWS_MAX)
             lines = list(as_text(steps_of_request(whole, waterfall), columns))
             if waterfall.folds:
                 lines += terminal.wrapped(f"folded: {folds_text(waterfall.folds)}; --all shows them", columns, "  ")
@@ -89,7 +86,7 @@ def diagram(
             return
     messages = whole.messages
     first_ns, last_ns = times_of(whole, since, until)
-    within = range(messages.sent.searchsorted(first_ns), messages.sent.searchsorted(last_ns, "right"))
+    within = messages.sent_between(first_ns, last_ns)
     chosen: Iterable[int]
     if message:
         which = "nearest"
@@ -111,6 +108,6 @@ def diagram(
         )
     if len(rows) > MESSAGES_MAX:
         say(f"only the {which} {MESSAGES_MAX} messages are drawn; choose with --since, --until or -n")
-    steps = steps_of(whole, rows[:MESSAGES_MAX], traces_of(home, where))
+    steps = steps_of(whole, rows[:MESSAGES_MAX])
     drawn = as_text(steps, columns) if is_fitted else FORMATS[form](steps)
     write_pieces((f"{line}\n".encode() for line in drawn), output)

@@ -33,7 +33,7 @@ def diff(
     need_numpy()
     from zactor.debug.diff import first_difference
 
-    runs = [read_run(place_of(word, topology, folder)[1]) for word in (first, second)]
+    runs = [read_run(*place_of(word, topology, folder)) for word in (first, second)]
     found = first_difference(*runs)
     if as_json:
         print_json({"difference": found})

@@ -443,5 +443,5 @@ def perfetto(
 
     if output is None and sys.stdout.isatty():
         raise UserError("a trace is binary, and cannot be written to a terminal: name a file, such as -o run.pftrace")
-    whole = read_run(place_of(run, topology, folder)[1])
+    whole = read_run(*place_of(run, topology, folder))
     write_pieces(trace(whole, times_of(whole, since, until)), output)

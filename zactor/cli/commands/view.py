@@ -142,14 +142,14 @@ class _ViewedRun:
         from zactor.debug.run import RunFolder
         from zactor.view.parts import Parts
 
-        is_live = self.is_live() and self._times[1] is None
+        is_running = self.is_live()
         if not self.where.is_dir():
             raise UserError(f"{self.where} was removed")
         if self._home is not None and self._span is not None:
             fetch_hosts(self._home, self.where, only_logs=False)
-        run = RunFolder(self.where)
+        run = RunFolder(self.where, is_running=is_running)
         self._span = self._span or times_of(run, *self._times)
-        parts = Parts(run, self._span, command_name(), is_live=is_live)
+        parts = Parts(run, self._span, command_name(), is_live=is_running and self._times[1] is None)
         parts.can_replay = self.can_replay
         return parts
 

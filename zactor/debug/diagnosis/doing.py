@@ -10,10 +10,10 @@ from zactor.debug.diagnosis.facts import TopologyFacts
 from zactor.debug.diagnosis.findings import names_text
 from zactor.debug.diagnosis.history import DECISIVE, is_within
 from zactor.debug.event_text import text_of
-from zactor.debug.request.sentences import span_text
 from zactor.debug.runlog import clock_of, time_ns
 from zactor.kernel.formats.work import ActorActivity, PublicationReport, TimerReport
 from zactor.values.event_names import FAILURE_EVENTS, PRINTED, own_name
+from zactor.values.phrases import span_text
 
 TOLD_APART = (*FAILURE_EVENTS, *DECISIVE, PRINTED, "process_crashed")
 """The warnings and errors that a node's history shows."""

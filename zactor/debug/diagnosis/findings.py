@@ -11,7 +11,6 @@ from typing import Literal, NamedTuple, TypeAlias
 import msgspec
 
 from zactor.debug.diagnosis.facts import RECENT_NS, TopologyFacts, group_of
-from zactor.debug.request.sentences import span_text
 from zactor.debug.runlog import Event, clock_of, time_ns
 from zactor.errors import (
     ActorFailed,
@@ -40,7 +39,7 @@ from zactor.message import format_id
 from zactor.system.stacks import FATAL, calls_in, dumped_threads, users_calls
 from zactor.units import format_size
 from zactor.values.event_names import ERROR_CLASS
-from zactor.values.phrases import counted, shortened
+from zactor.values.phrases import counted, shortened, span_text
 
 LONG_NS = 10**9
 """A handler that is open for longer is worth a look."""

@@ -6,12 +6,19 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from statistics import median_high
 
+from msgspec.structs import replace
+
+from zactor.debug.blame import TIMEOUTS
 from zactor.debug.diagnosis.facts import group_of
 from zactor.debug.diagnosis.history import is_within
-from zactor.debug.profile.model import MessageStream, MessageWindow, ProfileLine, WindowMessage
+from zactor.debug.formatting import short_name
+from zactor.debug.profile.model import MessageStream, MessageWindow, ProfileLine
 from zactor.debug.request.model import DelayReason
-from zactor.debug.request.sentences import reason_text, span_text
-from zactor.values.phrases import shortened
+from zactor.debug.request.sentences import reason_text
+from zactor.debug.run_message import RunMessage
+from zactor.debug.verdicts import BAD_FATES, EXPIRED, OPEN_FATES
+from zactor.values.phrases import shortened, span_text
+from zactor.values.secret import hidden
 
 SAMPLE_SIZE = 100
 """So many messages of the busiest stream are decoded."""
@@ -38,7 +45,7 @@ def traffic_lines(window: MessageWindow) -> Iterator[ProfileLine]:
             yield ProfileLine("traffic", stream.node, text, stream.rate, stream.rate_before)
 
 
-def sample_of(messages: list[WindowMessage]) -> list[WindowMessage]:
+def sample_of(messages: list[RunMessage]) -> list[RunMessage]:
     """Return some messages, evenly spread."""
     return messages[:: 1 + len(messages) // SAMPLE_SIZE]
 
@@ -67,18 +74,18 @@ def typical_lines(window: MessageWindow, stream: MessageStream, targets: Sequenc
         yield ProfileLine("traffic", stream.node, text, max(shares.values()))
 
 
-def _arguments(window: MessageWindow, sample: list[WindowMessage]) -> dict[str, list[str]]:
+def _arguments(window: MessageWindow, sample: list[RunMessage]) -> dict[str, list[str]]:
     columns: dict[str, list[str]] = {}
     for each in sample:
-        for name, value in window.contents.fields(each.kind, each.body, (each.target, each.sender)).items():
+        for name, value in window.contents.fields(each.kind, each.body or b"", (each.target, each.sender)).items():
             columns.setdefault(f"have the same {name}", []).append(value)
     return columns
 
 
-def trees_of(window: MessageWindow) -> dict[int, list[WindowMessage]]:
+def trees_of(window: MessageWindow) -> dict[int, list[RunMessage]]:
     """Return the present messages by the id of their oldest cause in the window. Each timer begins a tree."""
     heads: dict[int, int] = {}
-    trees: dict[int, list[WindowMessage]] = {}
+    trees: dict[int, list[RunMessage]] = {}
     for stream in window.streams:
         for message in stream.now:
             path: dict[int, None] = {}
@@ -92,15 +99,15 @@ def trees_of(window: MessageWindow) -> dict[int, list[WindowMessage]]:
     return trees
 
 
-def root_line(root: WindowMessage, sizes: Sequence[int]) -> ProfileLine:
+def root_line(name: str, target: str, sizes: Sequence[int]) -> ProfileLine:
     """Return the line for the root of the largest tree. `sizes` has the numbers of messages in all trees."""
-    text = f"largest root: {max(sizes):,} messages (median {median_high(sizes):,}) for {root.name}"
-    return ProfileLine("traffic", group_of(root.target), text, max(sizes))
+    text = f"largest root: {max(sizes):,} messages (median {median_high(sizes):,}) for {name}"
+    return ProfileLine("traffic", group_of(target), text, max(sizes))
 
 
-def slowest_requests(window: MessageWindow) -> list[WindowMessage]:
+def slowest_requests(window: MessageWindow) -> list[RunMessage]:
     """Return the slowest tenth of the asks for which no other ask waits; without any asks, of all messages."""
-    ended = [each for stream in window.streams for each in stream.now if each.span_ns]
+    ended = [each for stream in window.streams for each in stream.now if each.span_ns and _has_ended(each)]
     asks = [each for each in ended if each.is_ask]
     requests = [each for each in asks if each.cause not in window.by_id or not window.by_id[each.cause].is_ask] or ended
     requests.sort(key=lambda each: -(each.span_ns or 0))
@@ -113,7 +120,7 @@ def slowest_requests(window: MessageWindow) -> list[WindowMessage]:
     return slowest[:SLOWEST_MAX]
 
 
-def slowest_line(window: MessageWindow, request: WindowMessage) -> ProfileLine:
+def slowest_line(window: MessageWindow, request: RunMessage) -> ProfileLine:
     """Return the line for the slowest request, with the medians of its stream."""
     stream = next(each for each in window.streams if (each.node, each.name) == (group_of(request.target), request.name))
     span_ns = request.span_ns or 0
@@ -134,6 +141,8 @@ def reason_lines(reasons: Iterable[DelayReason]) -> Iterator[ProfileLine]:
     for place, (key, span_ns) in enumerate(spent_ns.most_common(2)):
         share = span_ns / max(1, spent_ns.total())
         longest = max(alike[key], key=lambda each: each.span_ns)
+        if longest.part.sort == "way" and len({group_of(each.part.node) for each in alike[key]}) > 1:
+            longest = replace(longest, count=len(alike[key]))  # the share is that of all ways, so none is named
         if place == 0 or share >= 0.25:
             words = reason_text(longest, 0).removeprefix(span_text(longest.span_ns))
             yield ProfileLine("slow", group_of(longest.part.node), f"{share:.0%}{words}", share)
@@ -155,12 +164,12 @@ def slower_lines(window: MessageWindow) -> Iterator[ProfileLine]:
 
 def error_lines(window: MessageWindow) -> Iterator[ProfileLine]:
     """Yield the streams with the most errors. A stream that only passes on another's error comes last."""
-    failing = [(stream, bad) for stream in window.streams if (bad := [each for each in stream.now if each.error])]
-    passed_on = {(each.cause, each.error, each.error_text) for _, bad in failing for each in bad}
+    failing = [(stream, bad) for stream in window.streams if (bad := [each for each in stream.now if _error_of(each)])]
+    passed_on = {(each.cause, _error_of(each), _error_text(each)) for _, bad in failing for each in bad}
     ranked = []
     for stream, bad in failing:
-        own = sum((each.id, each.error, each.error_text) not in passed_on for each in bad)
-        before = sum(bool(each.error) for each in stream.before)
+        own = sum((each.id, _error_of(each), _error_text(each)) not in passed_on for each in bad)
+        before = sum(bool(_error_of(each)) for each in stream.before)
         text = f"{stream}: {len(bad):,} of {len(stream.now):,}"
         if stream.rate_before is not None:
             text += f" (before {before:,})"
@@ -178,7 +187,7 @@ def error_lines(window: MessageWindow) -> Iterator[ProfileLine]:
 
 def unanswered_count(window: MessageWindow, node: str | None) -> int:
     """Count the present messages to a node that have ended with an error. For None, count each failed request once."""
-    bad = {each.id: each for stream in window.streams for each in stream.now if each.error}
+    bad = {each.id: each for stream in window.streams for each in stream.now if _error_of(each)}
     if node is None:
         return sum(each.cause not in bad for each in bad.values())
     return sum(_is_of(each.target, node) for each in bad.values())
@@ -198,17 +207,17 @@ def _is_of(actor: str, node: str) -> bool:
     return is_within(actor.partition(":")[0], node)
 
 
-def _parts(streams: Iterable[MessageStream], is_wanted: Callable[[WindowMessage], bool]) -> list[MessageStream]:
+def _parts(streams: Iterable[MessageStream], is_wanted: Callable[[RunMessage], bool]) -> list[MessageStream]:
     """Return the wanted messages of each stream. A few earlier ones without an error are no stream that has ceased."""
     parts = []
     for stream in streams:
         now = list(filter(is_wanted, stream.now))
         before = list(filter(is_wanted, stream.before))
-        if now or len(before) >= COUNT_MIN or any(each.error for each in before):
+        if now or len(before) >= COUNT_MIN or any(_error_of(each) for each in before):
             rate = stream.rate and stream.rate * len(now) / len(stream.now)
             rate_before = stream.rate_before and stream.rate_before * len(before) / len(stream.before)
             parts.append(MessageStream(stream.node, stream.name, now, before, rate, rate_before))
-    return sorted(parts, key=lambda part: (not any(each.error for each in part.now), -part.rate))
+    return sorted(parts, key=lambda part: (not any(_error_of(each) for each in part.now), -part.rate))
 
 
 def _figures(stream: MessageStream) -> str:
@@ -217,15 +226,34 @@ def _figures(stream: MessageStream) -> str:
         ((target, count),) = Counter(each.target for each in stream.now).most_common(1)
         if count > 2 / 3 * len(stream.now):
             text += f", {count / len(stream.now):.0%} go to {target}"
-    if errors := [each for each in stream.now if each.error]:
+    if errors := [each for each in stream.now if _error_of(each)]:
         return f"{text}, {_errors_text(errors)}"
     if spans := _spans(stream.now):
         return f"{text}, {_medians(stream)}, slowest {span_text(max(spans))}"
     return text
 
 
-def _spans(messages: Iterable[WindowMessage]) -> list[int]:
-    return [each.span_ns for each in messages if each.span_ns is not None]
+def _has_ended(message: RunMessage) -> bool:
+    return message.fate not in (*OPEN_FATES, "unknown")
+
+
+def _error_of(message: RunMessage) -> str:
+    """Return a short name for the fate of a message that was refused or has ended badly, or ""."""
+    if message.fate not in (*BAD_FATES, "refused"):
+        return ""
+    if message.note.startswith(EXPIRED):
+        return "no answer"
+    return short_name(message.error) if message.error and message.fate != "crashed" else message.fate
+
+
+def _error_text(message: RunMessage) -> str:
+    if message.error in TIMEOUTS or message.note.startswith(EXPIRED):
+        return ""
+    return str(hidden(message.failure if message.error and message.fate != "crashed" else message.note))
+
+
+def _spans(messages: Iterable[RunMessage]) -> list[int]:
+    return [each.span_ns for each in messages if each.span_ns is not None and _has_ended(each)]
 
 
 def _medians(stream: MessageStream) -> str:
@@ -241,17 +269,17 @@ def _rates(stream: MessageStream) -> str:
     return f"{text(stream.rate)}/s" + ("" if stream.rate_before is None else f" (before {text(stream.rate_before)})")
 
 
-def _main_sender(messages: Sequence[WindowMessage]) -> str:
+def _main_sender(messages: Sequence[RunMessage]) -> str:
     senders = ("its timer" if each.is_timer else group_of(each.sender) for each in messages[-SAMPLE_SIZE:])
     ((sender, _),) = Counter("outside" if each[:1] in ("", "@") else each for each in senders).most_common(1)
     return sender
 
 
-def _errors_text(messages: Sequence[WindowMessage]) -> str:
+def _errors_text(messages: Sequence[RunMessage]) -> str:
     """Count errors by their class. The most frequent text of a class is counted too, unless all have that text."""
     parts = []
-    for error, count in Counter(each.error for each in messages).most_common():
-        ((text, alike),) = Counter(each.error_text for each in messages if each.error == error).most_common(1)
+    for error, count in Counter(_error_of(each) for each in messages).most_common():
+        ((text, alike),) = Counter(_error_text(each) for each in messages if _error_of(each) == error).most_common(1)
         words = f": {shortened(text, 60)}" if alike == count else f" ({alike:,} x {shortened(text, 60)})"
         parts.append(f"{count:,} x {error}{words if text else ''}")
     return ", ".join(parts)

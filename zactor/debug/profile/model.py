@@ -7,6 +7,7 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from zactor.debug.formatting import Contents
+from zactor.debug.run_message import RunMessage
 
 SECOND_NS = 10**9
 
@@ -21,32 +22,13 @@ class ProfileSpan(msgspec.Struct, frozen=True):
     end_ns: int
 
 
-class WindowMessage(msgspec.Struct, gc=False):
-    """A message at its receiver. `span_ns` lasts from its arrival to its end, and is None while it is open."""
-
-    id: int
-    cause: int
-    at_ns: int
-    sender: str
-    target: str
-    name: str
-    kind: str = ""  # the wire name, by which `body` is decoded
-    body: bytes = b""
-    is_ask: bool = False
-    is_timer: bool = False
-    span_ns: int | None = None
-    error: str = ""  # the name of the error with which it has ended
-    error_text: str = ""
-    is_wasted: bool = False  # the receiver has answered, but the asker had given up
-
-
 class MessageStream(msgspec.Struct):
     """The messages of one name to one node, with its replicas and children, oldest first. Rates are per second."""
 
     node: str
     name: str
-    now: list[WindowMessage]
-    before: list[WindowMessage]
+    now: list[RunMessage]
+    before: list[RunMessage]
     rate: float
     rate_before: float | None  # None if that time was not read
 
@@ -58,7 +40,7 @@ class MessageWindow(msgspec.Struct):
     """The messages of a span, without those inside of zactor's own systems. The busiest stream comes first."""
 
     streams: list[MessageStream]
-    by_id: dict[int, WindowMessage]
+    by_id: dict[int, RunMessage]
     contents: Contents
 
 

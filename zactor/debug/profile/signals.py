@@ -7,12 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from zactor.debug.diagnosis.facts import group_of
 from zactor.debug.event_text import HIDDEN, node_of
 from zactor.debug.profile.model import SECOND_NS, ProfileLine, ProfileSpan, age_text
-from zactor.debug.request.sentences import span_text
 from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.formats.work import ActorActivity, PublicationReport
 from zactor.units import with_units
 from zactor.values.event_names import own_name
-from zactor.values.phrases import counted, first_few
+from zactor.values.phrases import counted, first_few, span_text
 
 ECHOES = ("supervised", "process_restarting", "process_ends", "process_waiting")
 """These events only follow another event that has the cause."""
@@ -69,19 +68,22 @@ def warning_lines(events: Iterable[Event], span: ProfileSpan) -> Iterator[Profil
     ranked = []
     for name, group in names.items():
         last = group[-1]
-        nodes = list(dict.fromkeys(group_of(node_of(each)) for each in reversed(group)))
+        nodes = list(dict.fromkeys(group_of(node_of(each)) for each in reversed(group) if node_of(each)))
         total = sum(map(_times, group))
         count = sum(_times(each) for each in group if time_ns(each) >= span.middle_ns)
         fields = with_units({key: value for key, value in last.items() if key not in _UNTOLD and value != name})
         if isinstance(fields.get("message"), str):  # a profile shows no values of a message's fields
             fields["message"] = fields["message"].partition("(")[0]
-        text = f"{name} at {first_few(nodes, 2)}, {counted(total, 'time')}, "
+        place = f" at {first_few(nodes, 2)}" if nodes else ""  # a log's own events name no process
+        text = f"{name}{place}, {counted(total, 'time')}, "
         text += f"{age_text(span.end_ns - time_ns(last))} ago"
         if cause := fields.get("error") or fields.get("because"):
             text += f": {cause}"
         elif fields:
             text += ": " + " ".join(f"{key}={value}" for key, value in fields.items())
-        ranked.append((count, time_ns(last), ProfileLine("warnings", nodes[0], text, count, total - count)))
+        ranked.append(
+            (count, time_ns(last), ProfileLine("warnings", next(iter(nodes), ""), text, count, total - count))
+        )
     ranked.sort(key=lambda each: each[:2], reverse=True)
     yield from (line for _, _, line in ranked[:4])
 

@@ -12,6 +12,12 @@ from typing import NamedTuple
 DOUBT_NS = 20_000_000
 """A gap up to this length counts as the way, which includes waiting for a CPU. A longer one needs evidence."""
 
+ROUNDING_NS = 2_000_000
+"""Two readings of one moment may differ by so much, since a stamp is as old as its pass."""
+
+PAUSE_MS_MIN = 1000
+"""Only in so long a stall does a thread of the process surely look, unless it cannot run: see `live/stalls.py`."""
+
 UNNOTICED_NS = 10**9
 """A logged pause counts from the first timer that was late. So it may have begun so much earlier."""
 
@@ -26,14 +32,6 @@ def sending_ns(stamped_ns: int, came_ns: int, silences: Iterable[tuple[int, int]
     """
     is_believed = came_ns - stamped_ns <= DOUBT_NS or _silent_since_ns(came_ns, silences) - stamped_ns <= DOUBT_NS
     return min(stamped_ns, came_ns) if is_believed else came_ns
-
-
-def deadline_ns(sent_ns: int, came_ns: int, left_ns: int, *, is_renewed: bool) -> int:
-    """Return when an asker has stopped waiting. `sent_ns` is from `sending_ns`, and `left_ns` from the frame.
-
-    An ask that has waited for its connection `is_renewed`: it has the time that was left when that opened.
-    """
-    return (came_ns if is_renewed else sent_ns) + left_ns
 
 
 def _silent_since_ns(came_ns: int, silences: Iterable[tuple[int, int]]) -> int:

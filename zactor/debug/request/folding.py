@@ -10,11 +10,12 @@ from collections import Counter
 from itertools import accumulate
 
 from zactor.debug.blame import ROUTINE_ERRORS
-from zactor.debug.hops import Hop
 from zactor.debug.request.delays import DOUBT_NS
-from zactor.debug.request.model import BAD_FATES, FoldSort, TracedMessage, TracedRequest, Waterfall, WaterfallRow
+from zactor.debug.request.model import FoldSort, TracedRequest, Waterfall, WaterfallRow
 from zactor.debug.request.reading import parents_of
 from zactor.debug.request.sentences import call_cut, main_reasons, notable_ns
+from zactor.debug.run_message import RunMessage
+from zactor.debug.verdicts import BAD_FATES
 
 ALIKE_MIN = 8
 """So many alike branches are folded. Fewer are all shown, such as the attempts of a balancer."""
@@ -66,7 +67,7 @@ def span_of(row: WaterfallRow) -> int | None:
 
 def shared_text(row: WaterfallRow, text: str) -> str:
     """Return the `text` of a row's message. It loses its fields unless all that the row counts are known to match."""
-    bodies = [each.hop.encoded_body() for each in counted_by(row)]
+    bodies = [each.body for each in counted_by(row)]
     return text if len(bodies) >= row.times and len(set(bodies)) == 1 else call_cut(text, 0)
 
 
@@ -77,7 +78,7 @@ def shared_answer(row: WaterfallRow) -> str | None:
 
 def shared_node(row: WaterfallRow) -> str:
     """Return the target of all messages that a row counts, or a pattern such as `clerk/*`."""
-    nodes = sorted({each.hop.target for each in counted_by(row)})
+    nodes = sorted({each.target for each in counted_by(row)})
     prefix = nodes[0]
     while not nodes[-1].startswith(prefix):
         prefix = prefix[:-1]
@@ -86,21 +87,21 @@ def shared_node(row: WaterfallRow) -> str:
 
 def order_text(row: WaterfallRow) -> str:
     """Return whether the asks that a row counts ran one after another, or how many overlapped. Else return ""."""
-    asks = [each for each in counted_by(row) if each.hop.is_ask and each.error not in ROUTINE_ERRORS]
+    asks = [each for each in counted_by(row) if each.is_ask and each.error not in ROUTINE_ERRORS]
     spans = [(each.start_ns, each.end_ns) for each in asks if each.start_ns is not None and each.end_ns is not None]
     if len(spans) < max(2, row.times) or row.message.is_inner:
         return ""
     changes = sorted([*((start_ns, 1) for start_ns, _ in spans), *((end_ns, -1) for _, end_ns in spans)])
     if (count := max(accumulate(change for _, change in changes))) > 1:
         return "all at the same time" if count == len(spans) else f"up to {count:,} at the same time"
-    if len({each.hop.cause for each in asks}) > 1 or len({start_ns for start_ns, _ in spans}) < len(spans):
+    if len({each.cause for each in asks}) > 1 or len({start_ns for start_ns, _ in spans}) < len(spans):
         return ""
     loop = max(filter(None, (each.loop for each in asks)), default=None)
     is_own_loop = loop is not None and loop.at_ns >= min(spans)[1]
     return f"one after another, at {loop.line}" if loop and is_own_loop else "one after another"
 
 
-def counted_by(row: WaterfallRow) -> list[TracedMessage]:
+def counted_by(row: WaterfallRow) -> list[RunMessage]:
     """Return a row's message, and the alike ones that were folded into the row."""
     others = row.folded if row.times > 1 else []
     return [row.message, *(each for each in others if _likeness(each) == _likeness(row.message))]
@@ -122,15 +123,15 @@ class _Folds:
         for index, each in enumerate(messages):
             if each.fate in BAD_FATES:
                 self._failures.setdefault(_likeness(each), index)
-        self._asked = {self._first, next(i for i, each in enumerate(messages) if each.hop.id == request.asked)}
+        self._asked = {self._first, next(i for i, each in enumerate(messages) if each.id == request.asked)}
         self._large = {index for index, each in enumerate(messages) if each.path_ns >= large_ns}
         named = (each.part.message for each in request.reasons if each.count == 1 and each.span_ns >= large_ns)
         culprits = {(each.id, each.node) for each in named if each}  # the path may have waited behind a sibling
-        self._large |= {index for index, each in enumerate(messages) if (each.hop.id, each.hop.target) in culprits}
+        self._large |= {index for index, each in enumerate(messages) if (each.id, each.target) in culprits}
         named_rows = {
             each.part.row for each in main_reasons(request) if each.part.end_ns - each.part.start_ns > DOUBT_NS
         }
-        self._large |= {index for index, each in enumerate(messages) if each.path_ns and each.hop.id in named_rows}
+        self._large |= {index for index, each in enumerate(messages) if each.path_ns and each.id in named_rows}
         self._needed = self._asked | self._large | set(self._failures.values())
         self._leads_to_needed = set(self._needed)
         for index in reversed(range(len(messages))):
@@ -150,7 +151,7 @@ class _Folds:
             chain = [] if index in later else [index]
             while chain and chain[-1] in following:
                 chain.append(following[chain[-1]])
-            count = sum(1 + messages[each].hop.earlier for each in chain)
+            count = sum(1 + messages[each].earlier for each in chain)
             if count >= TICKS_MIN:
                 earlier_ticks.update(chain[:-1])
                 self._times[chain[-1]] += count - 1
@@ -170,7 +171,7 @@ class _Folds:
             parent = self._parents[index]
             if message.fate in BAD_FATES:
                 troubled.add(index)
-            if parent >= 0 and _is_tick_of(message.hop, self._messages[parent].hop):
+            if parent >= 0 and _is_tick_of(message, self._messages[parent]):
                 again.setdefault(parent, []).append(index)
             elif index in troubled:
                 troubled.add(parent)
@@ -178,10 +179,10 @@ class _Folds:
         return {index: tick for index, tick in single.items() if self._first not in (index, tick)}
 
     def inner(self) -> None:
-        wanted = self._request.subject.hop.wire
+        wanted = self._request.subject.wire
         for index in self._shown():
             message = self._messages[index]
-            if message.is_inner and index > self._first and index not in self._needed and message.hop.wire != wanted:
+            if message.is_inner and index > self._first and index not in self._needed and message.wire != wanted:
                 self._hidden[index] = "inner"
                 if message.fate in BAD_FATES:
                     self._times[self._failures[_likeness(message)]] += 1
@@ -193,8 +194,8 @@ class _Folds:
             groups.setdefault((above[index], *_likeness(self._messages[index])), []).append(index)
         for group in groups.values():
             sample = self._messages[group[0]]
-            cause = self._messages[self._parents[group[0]]].hop
-            is_attempt = sample.hop.wire == cause.wire and sample.hop.encoded_body() == cause.encoded_body()
+            cause = self._messages[self._parents[group[0]]]
+            is_attempt = sample.wire == cause.wire and sample.body == cause.body
             is_counted = sample.error in ROUTINE_ERRORS or (sample.fate in BAD_FATES and not is_attempt)
             if len(group) < (2 if is_counted else ALIKE_MIN):
                 continue
@@ -237,7 +238,7 @@ class _Folds:
             if room <= 0 and index not in musts:
                 self._hidden[index] = "more"
             message = self._messages[index]
-            has_note = message.note or (self._times[index] and message.hop.is_ask)
+            has_note = message.note or (self._times[index] and message.is_ask)
             room -= 2 if has_note and message.error not in ROUTINE_ERRORS else 1
 
     def _rows_above(self) -> list[int]:
@@ -260,18 +261,18 @@ class _Folds:
             if row.message is not message:
                 row.folded.append(message)
             if message.path_ns:
-                by_id[message.hop.id] = row
+                by_id[message.id] = row
         for part in self._request.parts:
             by_id[part.row].parts.append(part)
         return Waterfall(list(rows.values()), dict(Counter(self._hidden.values())))
 
 
-def _is_tick_of(hop: Hop, cause: Hop) -> bool:
-    return hop.is_timer and cause.is_timer and (hop.wire, hop.target) == (cause.wire, cause.target)
+def _is_tick_of(message: RunMessage, cause: RunMessage) -> bool:
+    return message.is_timer and cause.is_timer and (message.wire, message.target) == (cause.wire, cause.target)
 
 
-def _likeness(message: TracedMessage) -> tuple[str, ...]:
+def _likeness(message: RunMessage) -> tuple[str, ...]:
     """Return what alike messages share. Their numbers may differ: replicas, ids, and the values in an error."""
-    node = message.hop.target.partition(":")[0].partition("/")[0]
-    note = ROUTINE_ERRORS.get(message.error) or message.note.replace(message.hop.target, "")
-    return message.hop.wire, _NUMBER.sub("", node), message.fate, _NUMBER.sub("", note)
+    node = message.target.partition(":")[0].partition("/")[0]
+    note = ROUTINE_ERRORS.get(message.error) or message.note.replace(message.target, "")
+    return message.wire, _NUMBER.sub("", node), message.fate, _NUMBER.sub("", note)

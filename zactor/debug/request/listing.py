@@ -1,34 +1,33 @@
-"""Lists the requests of a run with their times and outcomes, from the scans of its recordings.
+"""Lists the requests of a run with their times and outcomes.
 
-A run may have millions of messages, so only `_settle` decodes any. If an asker is recorded, its view counts, since only
-that has the way back, and the asks that never arrived. Otherwise the receiver's view counts.
+A run may have millions of messages. So a first pass over the scans takes only the requests themselves. A second pass
+takes the effects of tells, and the messages that may have ended badly, if there are any.
 """
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from zactor.debug.blame import is_in_hook
-from zactor.debug.formatting import short_name
+from zactor.debug.blame import ROUTINE_ERRORS, is_refusal
+from zactor.debug.formatting import short_name, wire_of
+from zactor.debug.join import MessageJoin, link_effects
 from zactor.debug.request.model import ListedRequest, RequestKind
-from zactor.debug.request.reading import read_fates
-from zactor.debug.request.timed_scan import OUTCOMES, ScanRow, TimedScan, WallClock
-from zactor.debug.runlog import own_events
+from zactor.debug.request.summary import summary_of
+from zactor.debug.run_clock import RunClock
+from zactor.debug.run_message import RunMessage
+from zactor.debug.sightings import ProcessScan, Sighting, whole_scans
 from zactor.debug.trace import Traces
+from zactor.debug.verdicts import BAD_FATES
 from zactor.debug.where import WhereCondition
-from zactor.errors import UserError
-from zactor.message import parse_id
-from zactor.recording.scan import (
-    ASK,
-    RecordingScan,
-)
+from zactor.errors import NotBegun
+from zactor.message import BUILT_IN
+from zactor.recording.scan import ASK, ATTEMPT, DEAD, ERROR, JOB, KEPT, OPEN, TIMER
 
 OVERDUE_NS = 10**9
 """A request that has had no answer for so long counts for `failed_ones`. A younger one is merely in flight."""
 
-SETTLED_MAX = 500
-"""Of so many asks that a simulation has left open, the fates are read. Earlier ones are listed as unanswered."""
+VIEWER = "@viewer-"
+"""The prefix of the names of the viewer's own clients, whose messages are left out."""
 
 
 def requests_in(
@@ -36,56 +35,53 @@ def requests_in(
     name: str = "",
     conditions: Sequence[WhereCondition] = (),
     *,
-    scans: Sequence[RecordingScan] | None = None,
+    scans: Sequence[ProcessScan] | None = None,
+    finds_failures: bool = True,
 ) -> list[ListedRequest]:
     """Return the requests that came from outside, oldest first. With `name`, return all such messages of any sender.
 
-    Without `scans`, the recordings are scanned one at a time.
+    `scans` must have their clocks; without them, each recording is scanned in turn.
+    Only `finds_failures` sets `has_failure`.
     """
-    failed, troubled = _logged_failures(traces)
-    found: list[ListedRequest] = []
-    asked: dict[int, ListedRequest] = {}
-    told: dict[int, ListedRequest] = {}
-    cancelled: set[int] = set()
-    unanswered: set[int] = set()
-    for scan in _timed(traces, scans, failed):
-        if scan.is_harmed:
+    join = MessageJoin(traces)
+    sightings: list[Sighting] = []
+    troubled: dict[int, int] = {}  # the root of each message that may have ended badly
+    for scan in whole_scans(traces) if scans is None else scans:
+        if not traces.is_running and scan.is_damaged:
             traces.damaged.add(scan.process)
-        for row, its_name in scan.chosen(name, conditions, is_sent=True):
-            if row[-1] & ASK and (request := scan.listed(row, its_name)) is not None:
-                request.has_failure = request.id in troubled
-                asked[request.id] = request
-                if not scan.has_answer(request.id):
-                    unanswered.add(request.id)
-        for row, its_name in scan.chosen(name, conditions, is_sent=False):
-            request = scan.listed(row, its_name)
-            if request is None:
-                continue
-            found.append(request)
-            if request.outcome == "cancelled":
-                cancelled.add(request.id)
-            request.has_failure = request.id in troubled
-            if not row[-1] & ASK or (scan.balancers and scan.is_job(row)):
-                told[request.id] = request
+        sightings += (scan.sighting(each, has_bodies=False) for each in _chosen(traces, scan, name, conditions))
+        troubled |= _troubled(scan, join) if finds_failures else {}
+    chosen = {_message_id(each) for each in sightings}
+    told = {each.row.root for each in sightings if each.row.flags & (ASK | KEPT | JOB) != ASK}
+    troubled = {number: root for number, root in troubled.items() if number not in chosen}
+    troubled_roots = {*troubled.values(), *(join.dead_roots if finds_failures else ())}
+    causes: dict[int, int] = {}
+    for scan in (whole_scans(traces) if scans is None else scans) if told or troubled_roots else ():
+        ids, its_causes, roots, flags = map(scan.table.column, ("id", "cause", "root", "flags"))
+        for index in scan.outer(scan.table.where("root", told | troubled_roots)):
+            number = its_causes[index] if flags[index] & ATTEMPT else ids[index]
+            causes[ids[index]] = its_causes[index]
+            if number not in chosen and (number in troubled or (roots[index] in told and not flags[index] & TIMER)):
+                sightings.append(scan.sighting(index, has_bodies=False))
+        del ids, its_causes, roots, flags
+    if scans is None:
+        RunClock(traces, sightings)
+    messages = join.messages(sightings, told | troubled_roots)
+    del sightings
     if told:
-        _add_effects(traces, _timed(traces, scans, failed), told)
-    for number in cancelled & unanswered:  # an asker that is gone has recorded no end
-        del asked[number]
-    found = [each for each in found if each.id in told or each.id not in asked]
-    found += [each for each in asked.values() if each.id not in told]
+        link_effects(messages)
+    hiding = _above([each for each in messages if each.fate in BAD_FATES and not each.is_inner], causes)
+    found = [_listed(each, has_failure=each.id in hiding) for each in messages if each.id in chosen and _counts(each)]
     if name:  # a command of a state machine counts only if no message has its name
         found = [each for each in found if each.name == short_name(name)] or found
-    found.sort(key=lambda request: request.start_ns)
-    if traces.trial is not None:
-        _settle(traces, [each for each in found if each.outcome == "unanswered" and each.id not in told][-SETTLED_MAX:])
-    return found
+    return sorted(found, key=lambda request: (request.start_ns, request.id))
 
 
 def kinds_of(requests: Iterable[ListedRequest]) -> list[RequestKind]:
     """Return the figures for each name and node, the most frequent first. Replicas count as one node."""
     groups: dict[tuple[str, str], list[ListedRequest]] = {}
     for request in requests:
-        groups.setdefault((request.name, request.node.partition("/")[0]), []).append(request)
+        groups.setdefault((request.name, request.node.partition(":")[0].partition("/")[0]), []).append(request)
     kinds = []
     for (name, node), group in groups.items():
         exact = [request for request in group if request.is_exact]
@@ -94,7 +90,8 @@ def kinds_of(requests: Iterable[ListedRequest]) -> list[RequestKind]:
         median, p99 = (timed[(len(timed) * percent - 1) // 100].span_ns for percent in (50, 99))
         slowest = max(reversed(timed), key=lambda request: request.open_ns)
         counts = outcomes.count("failed"), outcomes.count("refused"), outcomes.count("unanswered")
-        kinds.append(RequestKind(name, node, len(group), median, p99, *counts, slowest, len(group) - len(exact)))
+        unknowns = len(group) - len(exact), outcomes.count("unknown")
+        kinds.append(RequestKind(name, node, len(group), median, p99, *counts, slowest, *unknowns))
     return sorted(kinds, key=lambda kind: (-kind.count, kind.name, kind.node))
 
 
@@ -109,74 +106,68 @@ def failed_ones(requests: list[ListedRequest]) -> list[ListedRequest]:
     return next(filter(None, (list(filter(test, requests)) for test in tests)), [])
 
 
-def _settle(traces: Traces, requests: list[ListedRequest]) -> None:
-    """Give open asks the ends that their traces have. A simulated client may end before its receiver answers."""
-    fates = read_fates(traces, {each.id for each in requests}) if requests else {}
-    for request in requests:
-        if (message := fates.get((request.id, request.node))) is not None:
-            request.outcome = OUTCOMES.get(message.fate, "unanswered")
-            if message.start_ns is not None and message.end_ns is not None:
-                request.span_ns = message.end_ns - message.start_ns
+def _chosen(traces: Traces, scan: ProcessScan, name: str, conditions: Sequence[WhereCondition]) -> Iterator[int]:
+    """Yield the rows of the messages from outside, or those of a name."""
+    contents = traces.contents
+    if name:
+        senders = scan.names_that(lambda each: not contents.is_balancer(each))
+        kinds = scan.names_that(lambda each: contents.may_show(each, name))
+    else:
+        senders = scan.names_that(lambda each: each[:1] == "@" and not each.startswith(VIEWER))
+        kinds = scan.names_that(lambda each: not each.startswith(BUILT_IN))
+    plain = (
+        scan.names_that(lambda each: not conditions and name in (wire_of(each), short_name(each))) if name else kinds
+    )
+    kinds = kinds | scan.envelopes
+    table = scan.table
+    its_senders, targets, its_kinds = map(table.column, ("sender", "target", "kind"))
+    for index in table.where(*(("kind", kinds) if name else ("sender", senders))) if kinds and senders else ():
+        if its_senders[index] not in senders or its_kinds[index] not in kinds:
+            continue
+        if not name:
+            if its_senders[index] != targets[index]:  # else it is the timer of a simulated client
+                yield index
+        elif its_kinds[index] in plain or any(
+            all(each.holds(values) for each in conditions)
+            for values in traces.shown_values(name, table, table.row(index))
+        ):
+            yield index
 
 
-def _logged_failures(traces: Traces) -> tuple[set[int], set[int]]:
-    """Return the messages whose handlers have raised, and the causes and roots of these."""
-    failed = set()
-    troubled = set()
-    for content in traces.recordings.logs():
-        for event in own_events(content, "handler_failed"):
-            with contextlib.suppress(UserError, KeyError, TypeError):  # no message was being handled
-                if not is_in_hook(event):
-                    failed.add(parse_id(event["message_id"]))
-                    troubled.add(parse_id(event["root_id"]))
-                    troubled.add(parse_id(event["cause"]))
-    return failed, troubled
+def _troubled(scan: ProcessScan, join: MessageJoin) -> dict[int, int]:
+    """Return the root of each message that the log names, that has no end, or whose error was no handler's choice."""
+    logged = scan.table.where("id", join.logged) if join.logged else ()
+    found = {}
+    for index in scan.outer({*logged, *scan.flagged(ERROR | DEAD | OPEN)}):
+        seen = scan.sighting(index, has_bodies=False)
+        if seen.error is None or not (seen.error[0] in ROUTINE_ERRORS or is_refusal(seen.error[0])):
+            found[_message_id(seen)] = seen.row.root
+    return found
 
 
-def _timed(traces: Traces, scans: Sequence[RecordingScan] | None, failed: set[int]) -> Iterator[TimedScan]:
-    known = {scan.path: scan for scan in scans or ()}
-    for file in traces.recordings.of():
-        with contextlib.suppress(UserError):  # `Traces.problems` has it
-            scan = file.scan() if scans is None else known.get(file.path)
-            if scan is not None and scan.turns:
-                yield TimedScan(traces, scan, failed)
+def _message_id(seen: Sighting) -> int:
+    return seen.row.cause if seen.row.flags & ATTEMPT else seen.row.id
 
 
-def _add_effects(traces: Traces, scans: Iterable[TimedScan], told: dict[int, ListedRequest]) -> None:
-    """Let each tell last until its last effect has ended, and fail with any of its effects that nobody awaits."""
-    effects: dict[int, list[tuple[TimedScan, ScanRow]]] = {}
-    clocks: dict[int, WallClock] = {}
-    departures: dict[int, list[tuple[int, str]]] = {}  # by cause: the id of each effect for another process, and that
-    left_ns: dict[int, int] = {}  # when each message left its process, which matters only between hosts
-    for scan in scans:
-        clocks |= {row[0]: scan.clock_at(row) for row in scan.arrivals_of(told)}
-        for row in scan.effects(is_sent=False):
-            effects.setdefault(row[1], []).append((scan, row))
-        for row in scan.effects(is_sent=True):
-            if (process := scan.process_behind(row)) is not None:
-                departures.setdefault(row[1], []).append((row[0], process))
-        if any(traces.hosts.values()):
-            left_ns.update(scan.departures())
-    for request in told.values():
-        # Each message waits with its cause's clock, and with the time at which the request began by that clock.
-        waiting = [(*each, clocks.get(request.id), request.start_ns) for each in effects.pop(request.id, ())]
-        sent = set(departures.pop(request.id, ()))
-        for scan, row, clock, began_ns in waiting:
-            if (effect := scan.listed(row, "")) is None or effect.outcome == "cancelled":
-                continue
-            own = scan.clock_at(row)
-            began_ns += scan.ahead_of(clock or own, row, left_ns.get(row[0]))
-            waiting += [(*each, own, began_ns) for each in effects.pop(effect.id, ())]
-            sent.update(departures.pop(effect.id, ()))
-            request.span_ns = max(request.span_ns, effect.start_ns + effect.span_ns - began_ns)
-            request.is_exact &= effect.is_exact
-            has_failed = effect.outcome == "failed"
-            request.has_failure |= has_failed
-            if has_failed and not row[-1] & ASK:
-                request.outcome = "failed"
-            elif effect.outcome == "unanswered" and request.outcome == "ok":
-                request.outcome = "unanswered"
-        unseen = sent - {(row[0], scan.process) for scan, row, _, _ in waiting}
-        end_ns = request.start_ns + request.span_ns
-        if any(not process or traces.times.lacks(process, end_ns) for _, process in unseen):
-            request.is_exact = False
+def _above(messages: list[RunMessage], causes: dict[int, int]) -> set[int]:
+    """Return the ids of all causes of some messages."""
+    found: set[int] = set()
+    for message in messages:
+        number = message.cause
+        while number and number not in found:
+            found.add(number)
+            number = causes.get(number, 0)
+    return found
+
+
+def _counts(message: RunMessage) -> bool:
+    """Return whether a message is a request. One that was only redirected or taken back is sent again."""
+    return message.error != NotBegun.wire and not (message.error and message.fate == "answered")
+
+
+def _listed(message: RunMessage, *, has_failure: bool) -> ListedRequest:
+    outcome, start_ns, end_ns, _, is_exact = summary_of(message)
+    times = start_ns, end_ns - start_ns
+    return ListedRequest(
+        message.id, message.name, message.target, *times, outcome, has_failure, is_exact, message.late_ns
+    )

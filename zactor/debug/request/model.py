@@ -3,12 +3,10 @@
 | question | function | result |
 | --- | --- | --- |
 | What happened to this message, and where did its time go? | `reading.read_request` | `TracedRequest` |
-| How have these messages of any requests ended? | `reading.read_fates` | `TracedMessage` |
-| Which fate follows from these facts? | `verdicts.verdict_of`, in `debug/` | `Verdict` |
 | How is that said? | `sentences.outcome_of`, `reason_text`, `note_of` | texts |
 | Which rows fit a screen? | `folding.folded` | `Waterfall` |
 | Which requests does a run have? | `listing.requests_in`, `kinds_of` | `ListedRequest`, `RequestKind` |
-| Which handler ran when a process died, or blocks it now? | `reading.running_at_end` | `RunningHandler` |
+| Which handler ran when a process died, or blocks it now? | `running.running_at_end` | `RunningHandler` |
 
 Times are nanoseconds since 1970, on one axis for all processes. Texts have their secrets masked, but are neither cut to
 a width nor escaped.
@@ -16,15 +14,13 @@ a width nor escaped.
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple, TypeAlias
+from collections import Counter
+from typing import Literal, TypeAlias
 
 import msgspec
 
-from zactor.debug.hops import Hop
+from zactor.debug.run_message import RunMessage
 from zactor.debug.runlog import Event
-from zactor.debug.verdicts import BAD_FATES as BAD_FATES
-from zactor.debug.verdicts import OPEN_FATES as OPEN_FATES
-from zactor.debug.verdicts import Fate as Fate
 
 PartSort: TypeAlias = Literal[
     "way", "mailbox", "busy", "stalled", "queue", "code", "thread", "io", "sleep", "sync", "unknown"
@@ -32,6 +28,10 @@ PartSort: TypeAlias = Literal[
 """Where time went. `busy` is a wait behind another actor of the same process, and `queue` is that of a balancer. A
 `stalled` process ran no actor at all.
 """
+
+
+Outcome: TypeAlias = Literal["ok", "refused", "failed", "cancelled", "unanswered", "unknown"]
+"""How a whole request has ended. It follows from the fates of its messages: see `summary.py`."""
 
 
 class NamedMessage(msgspec.Struct, frozen=True):
@@ -80,41 +80,12 @@ class DelayReason(msgspec.Struct):
     """For a wait behind a message: what that message has spent most of this time on."""
 
 
-class LoopLine(NamedTuple):
-    """The line of a loop, such as `shop.py:60`, and a time at which a handler was in that loop."""
-
-    at_ns: int
-    line: str
-
-
-class TracedMessage(msgspec.Struct):
-    """A message of a request. `hop` has its ids, names and body, and its effects."""
-
-    hop: Hop
-    depth: int
-    fate: Fate
-    note: str = ""
-    """The error, or other words that explain the fate."""
-    answer: str | None = None
-    error: str = ""
-    """The wire name of the error that the asker got."""
-    start_ns: int | None = None
-    end_ns: int | None = None
-    place: str = ""
-    is_inner: bool = False
-    """Whether the message goes from one part of a shipped system to another."""
-    path_ns: int = 0
-    """The time of the critical path in this message and its effects."""
-    loop: LoopLine | None = None
-    """For an ask: the last line that was recorded of its asker's loop, up to this ask."""
-
-
 class TracedRequest(msgspec.Struct):
     """A message with its causes and effects. An ask lasts until its answer, and a tell until its last effect ends."""
 
-    messages: list[TracedMessage]
+    messages: list[RunMessage]
     """Each message stands before its effects. The causes of `subject` come first."""
-    subject: TracedMessage
+    subject: RunMessage
     """The message that was asked for. For a balancer's attempt, the request that the balancer got."""
     asked: int
     start_ns: int
@@ -129,6 +100,9 @@ class TracedRequest(msgspec.Struct):
     """False if the recordings lack the request's end, so that it may have taken longer."""
     uncounted: DelayReason | None = None
     """A time before an arrival that only the sender's clock attests. It is no part of the path."""
+    outcome: Outcome = "ok"
+    left_out: Counter[tuple[str, str]] = msgspec.field(default_factory=Counter)
+    """How many messages of the same root were not read, by name and node."""
 
     def __post_init__(self) -> None:
         starts = [*(part.start_ns for part in self.parts), self.end_ns]
@@ -142,11 +116,11 @@ FoldSort: TypeAlias = Literal["inner", "ticks", "alike", "causes", "more"]
 class WaterfallRow(msgspec.Struct):
     """A shown message, with the `folded` messages that it stands for, and with the parts of them all."""
 
-    message: TracedMessage
+    message: RunMessage
     depth: int
     times: int = 1
     """The number of ticks, alike branches or alike failures of which this is one."""
-    folded: list[TracedMessage] = []
+    folded: list[RunMessage] = []
     parts: list[PathPart] = []
 
 
@@ -158,16 +132,16 @@ class Waterfall(msgspec.Struct):
 
 
 class ListedRequest(msgspec.Struct, gc=False):
-    """A request in the list of a run. `read_request` tells the exact fate of one that is `unanswered`."""
+    """A request in the list of a run: a message together with its effects."""
 
     id: int
     name: str
     node: str
     start_ns: int
     span_ns: int
-    outcome: Literal["ok", "refused", "failed", "cancelled", "unanswered"]
+    outcome: Outcome
     has_failure: bool = False
-    """Whether a handler has failed for this request, even if a further attempt succeeded."""
+    """Whether one of its effects has ended badly, even if a further attempt succeeded."""
     is_exact: bool = True
     """False if the recordings lack the request's end, so that it may have taken longer."""
     late_ns: int = 0
@@ -193,6 +167,7 @@ class RequestKind(msgspec.Struct):
     slowest: ListedRequest
     untimed: int = 0
     """How many requests are not `is_exact`. They count for the times only if there is no other request."""
+    unknown: int = 0
 
 
 class RunningHandler(msgspec.Struct):

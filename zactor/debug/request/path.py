@@ -21,10 +21,11 @@ from statistics import mode
 from zactor.debug.commands import NO_MACHINE
 from zactor.debug.envelopes import form_of
 from zactor.debug.formatting import short_name, wire_of
+from zactor.debug.process_ends import ProcessEnd
 from zactor.debug.request.awaited import awaited_at, last_step, results_that_woke
 from zactor.debug.request.delays import DOUBT_NS, OLDER, PathParts
 from zactor.debug.request.model import PartSort
-from zactor.debug.request.processes import Located, ProcessEnd, RequestProcesses
+from zactor.debug.request.processes import Located, RequestProcesses
 from zactor.debug.request.turns import UNNAMED, ProcessTurns, SeenMessage, SeenWait, TimedTurn
 from zactor.kernel.formats.timeline import CALL, CAPACITY, FILE, ITEMS, READER, SLEEP, SYNC, THREAD
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX
@@ -143,7 +144,7 @@ class CriticalPath(PathParts):
             self.unheard(receiver, left_ns, node)
         if not (sender.has_times and receiver.has_times):
             self.gap(left_ns, node, OLDER)
-        elif not self._processes.share_time(sender, receiver):
+        elif not self._processes.clock.is_shared(sender.process, receiver.process):
             self.gap(left_ns, node, "the way, or the clocks of the hosts differ")
         self.add(left_ns, "way", node)
 
@@ -462,7 +463,7 @@ def _is_cut_short(got: Located, turn: TimedTurn | None) -> bool:
     if turn is None or message.is_cancelled or message.is_abandoned:
         return True
     answer = turns.answer_to(message)
-    has_failed = answer is None or answer.error is not None
+    has_failed = answer is None or bool(answer.error)
     return has_failed and all(isinstance(each, SeenMessage) and each.timer for each in turn.inputs)
 
 

@@ -2,148 +2,69 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from itertools import groupby
-from pathlib import Path
 
-from msgspec.structs import replace
-
+from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.formatting import Contents
-from zactor.debug.hops import Hop, wall_ns_of, with_copies
 from zactor.debug.request.delays import DOUBT_NS
-from zactor.debug.request.fates import receiver_of, traced_message
-from zactor.debug.request.model import DelayReason, PathPart, RunningHandler, TracedMessage, TracedRequest
+from zactor.debug.request.model import DelayReason, PathPart, TracedRequest
 from zactor.debug.request.path import CriticalPath
-from zactor.debug.request.processes import Located, RequestProcesses, named_message, wall_offset_ns
-from zactor.debug.request.turns import ProcessTurns
+from zactor.debug.request.processes import Located, RequestProcesses
+from zactor.debug.request.summary import summary_of
+from zactor.debug.request.tree import RequestTree
+from zactor.debug.request.turns import RECORDS_BACK, handler_place
+from zactor.debug.run_message import RunMessage
 from zactor.debug.runlog import Event, events_with, stamp_of
-from zactor.debug.trace import CAUSES_MAX, Traces
+from zactor.debug.trace import Traces
+from zactor.debug.verdicts import OPEN_FATES
 from zactor.message import format_id
-from zactor.recording.search import EntrySearch
-
-RECORDS_BACK = (256, 8192, 100_000)
-"""How many records before a request each attempt begins. The handler that holds a mailbox may be much older."""
-
-CHATTER_NS = 10**9
-"""For so long after a request, the turns of its inner messages are still read."""
+from zactor.values.phrases import counted
 
 BECAUSE_MAX = 3
 """How many handlers are followed that each wait behind another."""
 
 
-def read_request(traces: Traces, root: int, number: int) -> TracedRequest:
-    """Return the message `number` with its causes and effects. `root` is `traces.root_of(number)`."""
-    hops = traces.tree(root, number)
-    asked = traces.known_as.get(number, number)
-    subject = hops[asked]
-    while (cause := hops.get(subject.cause)) and cause.wire == subject.wire and cause.id != subject.id:
-        if not traces.contents.forwards(cause.target, cause.wire):
-            break
-        # The other attempts belong to this one. The ticks that the balancer happened to start do not.
-        cause.effects = [
-            each for each in cause.effects if not each.is_timer or any(hop.wire == cause.wire for _, hop in walk(each))
-        ]
-        subject = cause
-    rows = list(walk(line_to(hops, subject.id)))
-    first = next(index for index, (_, hop) in enumerate(rows) if hop.id == subject.id)
-    own = _without_later_chatter(traces.contents, [hop for _, hop in rows[first:]])
-    causes = [hop for _, hop in rows[:first][-CAUSES_MAX:]]
-    far_count = _far_count(traces, causes, own)
-    near = own + causes[far_count:]
+def read_request(traces: Traces, root: int, number: int, part_max: int = 0) -> TracedRequest:
+    """Return the message `number` with its causes and effects. `root` is `traces.root_of(number)`.
+
+    `RequestTree` explains `part_max`.
+    """
+    tree = RequestTree(traces, root, number, part_max)
+    subject = _subject(traces.contents, tree)
+    messages = list(walk(_line_to(tree, subject)))
+    first = next(index for index, each in enumerate(messages) if each.id == subject.id)
+    subject = messages[first]
     back = defaultdict[str, int](lambda: RECORDS_BACK[0])
     lacking: set[str] = set()
     for count in RECORDS_BACK:
         back.update(dict.fromkeys(lacking, count))
-        processes = RequestProcesses(traces, near, back, {})
-        if processes.align():
-            processes = RequestProcesses(traces, near, back, processes.shifts)
-            processes.align()
-        messages = [traced_message(processes, hop, depth) for depth, hop in rows]
-        request = _with_path(processes, messages, first, asked)
-        lacking = _lacking(processes, request)
-        if not lacking and (request.is_exact or near is own):
+        processes = RequestProcesses(traces, tree.clock, tree.places(messages[first:]), back)
+        for message in messages:
+            _add_details(processes, message)
+        request = _with_path(processes, messages, first, tree.asked.id)
+        if not (lacking := _lacking(processes, request)):
             break
-        near = own
-    for index, hop in enumerate(causes[:far_count], first - len(causes)):
-        apart = RequestProcesses(traces, [hop], defaultdict(lambda: RECORDS_BACK[0]), processes.shifts)
-        messages[index] = replace(traced_message(apart, hop, rows[index][0]), path_ns=messages[index].path_ns)
-    is_unseen = (
-        each.fate == "unknown" and not each.is_inner and each.hop.target[:1] != "@" for each in messages[first:]
-    )
-    if not subject.is_ask and (any(hop.id in traces.cut_causes for hop in own) or any(is_unseen)):
+    if not subject.is_awaited and any(each.id in tree.cut_causes for each in messages[first:]):
         request.is_exact = False  # a tell lasts until its last effect has ended
     request.events = _events(traces, root, messages)
+    request.left_out = tree.left_out
     return request
 
 
-def read_fates(traces: Traces, numbers: set[int]) -> dict[tuple[int, str], TracedMessage]:
-    """Return messages of any requests with their fates, by id and target. A last attempt stands for its message."""
-    hops = sorted((hop for hop in with_copies(traces.hops_of(numbers)) if hop.wire), key=_second_of)
-    found = {}
-    for _, group in groupby(hops, _second_of):  # the turns between messages that lie far apart are not read
-        near = list(group)
-        back = defaultdict[str, int](lambda: RECORDS_BACK[0])
-        lacking: set[str] = set()
-        for count in RECORDS_BACK:
-            back.update(dict.fromkeys(lacking, count))
-            processes = RequestProcesses(traces, near, back, {})
-            messages = [traced_message(processes, hop, 0) for hop in near]
-            if not (lacking := _with_missed_turns(processes, messages)):
-                break
-        for message in messages:
-            last = (message.hop, *message.hop.tries)[-1]
-            found[last.id, last.target] = message
-    return found
-
-
-def running_at_end(recording: Path | EntrySearch, contents: Contents) -> RunningHandler | None:
-    """Return the turn in which a recording ends. Return None if it ends between turns.
-
-    Raises LookupError if the recording cannot tell, since it is cut, damaged or older. Raises as `file.read` does.
-    """
-    file = recording if isinstance(recording, EntrySearch) else EntrySearch(recording)
-    for back in RECORDS_BACK:
-        start = file.after_damage(file.before(file.end(), back), file.before(file.end(), 1))
-        turns = ProcessTurns(file, start, (wall_offset_ns(file, file.end()) or 0).__add__)
-        turns.read_to(file.end())
-        if not (turns.is_at_end and turns.has_times):
-            raise LookupError(f"{file.path.name} does not show how its process has ended")
-        if turns.running is None:
-            return None
-        last = turns.turns[-1]
-        found = [turns.got.get((number, last.actor)) for number in dict.fromkeys(turns.running)]
-        messages = [named_message(contents, each) for each in found if each and each.kind]
-        if len(messages) == len(found) or start == (0, 0):
-            break
-    return RunningHandler(last.actor, turns.now_ns, messages if len(messages) == len(found) else [])
-
-
-def line_to(hops: dict[int, Hop], number: int) -> Hop:
-    """Prune the tree to the message `number`, its causes and its effects. Returns the root."""
-    below = hops[number]
-    effects = sorted((below, *below.copies.values()), key=lambda each: each.target)
-    while below.cause in hops and below.cause != below.id:
-        cause = hops[below.cause].to(below.sender)
-        cause.effects = effects
-        below = cause
-        effects = [cause]
-    if below.id != below.root and below.root in hops:  # a cause that is not known
-        hops[below.root].effects = effects
-        below = hops[below.root]
-    return below
-
-
-def walk(top: Hop) -> Iterator[tuple[int, Hop]]:
-    """Yield each message with its depth, before its effects. A tree may be too deep for recursion."""
-    waiting = [(0, top)]
+def walk(top: RunMessage) -> Iterator[RunMessage]:
+    """Yield each message before its effects, and set its depth. A tree may be too deep for recursion."""
+    waiting = [top]
     while waiting:
-        depth, hop = waiting.pop()
-        yield depth, hop
-        waiting += [(depth + 1, each) for each in reversed(hop.effects)]
+        message = waiting.pop()
+        yield message
+        for each in reversed(message.effects):
+            each.depth = message.depth + 1
+            waiting.append(each)
 
 
-def parents_of(messages: list[TracedMessage]) -> list[int]:
+def parents_of(messages: list[RunMessage]) -> list[int]:
     """Return the index of each message's cause, or -1."""
     last_at: dict[int, int] = {}
     parents = []
@@ -153,48 +74,72 @@ def parents_of(messages: list[TracedMessage]) -> list[int]:
     return parents
 
 
-def _far_count(traces: Traces, causes: list[Hop], own: list[Hop]) -> int:
-    """Return how many of the oldest causes lie whole segments before the others. The turns between are not read."""
-    firsts: dict[Path, int] = {}  # the first segment that is read of each recording
-    for index, hops in reversed(list(enumerate([*([each] for each in causes), own]))):
-        places = [(path, segment) for hop in hops for path, (segment, _) in traces.places.get(hop.id, ())]
-        if any(segment < firsts.get(path, 0) - 1 for path, segment in places):
-            return index + 1
-        for path, segment in places:
-            firsts[path] = min(segment, firsts.get(path, segment))
-    return 0
+def _subject(contents: Contents, tree: RequestTree) -> RunMessage:
+    """Return the message that was asked for. For a balancer's attempt, return the request that the balancer got."""
+    subject = tree.asked
+    while (cause := tree.causes.get(subject)) and cause.wire == subject.wire and cause.id != subject.id:
+        if not contents.forwards(cause.target, cause.wire):
+            break
+        # The other attempts belong to this one. The ticks that the balancer happened to start do not.
+        cause.effects = [
+            each for each in cause.effects if not each.is_timer or any(own.wire == cause.wire for own in walk(each))
+        ]
+        subject = cause
+    return subject
 
 
-def _without_later_chatter(contents: Contents, hops: list[Hop]) -> list[Hop]:
-    """Leave out the inner messages long after all others. A request may start a balancer's ticks, which never end."""
-    outer = [hops[0], *(hop for hop in hops if not contents.is_inner(hop.sender, hop.target, hop.wire))]
-    until_ns = max(hop.answered_ns or hop.handled_ns or 0 for hop in outer) + CHATTER_NS
-    return [hop for hop in hops if (hop.handled_ns or 0) <= until_ns]
+def _line_to(tree: RequestTree, subject: RunMessage) -> RunMessage:
+    """Prune the tree to a message, its causes and its effects. Return the top.
+
+    A request may start the ticks of one of zactor's systems, which never end. Those after the request are cut off.
+    """
+    own = list(walk(subject))
+    until_ns = max(each.end_ns or each.start_ns or 0 for each in own if each is subject or not each.is_inner)
+    for message in () if subject.is_inner else own:
+        late = [each for each in message.effects if each.is_inner and each.is_timer and (each.start_ns or 0) > until_ns]
+        message.effects = [each for each in message.effects if each not in late] if late else message.effects
+    below = subject
+    while (cause := tree.causes.get(below)) is not None:
+        cause.effects = [each for each in cause.effects if each is below or each.id == subject.id]
+        below = cause
+    below.depth = 0
+    return below
 
 
-def _second_of(hop: Hop) -> int:
-    return (hop.sent_ns or hop.handled_ns or 0) // 10**9
-
-
-def _with_missed_turns(processes: RequestProcesses, messages: list[TracedMessage]) -> set[str]:
-    """Return the processes in which a message may seem unhandled only because the reading has begun too late."""
-    hops = (each.hop for each in messages if each.fate in ("waiting", "unknown", "crashed") and not each.is_inner)
-    found = (receiver_of(processes, hop) for hop in hops)
-    return {got.turns.process for got in found if got and got.turns.unsure_until}
+def _add_details(processes: RequestProcesses, message: RunMessage) -> None:
+    """Add what only a trace shows of a message: the place of its handler, the loop that has asked, and its answer."""
+    contents = processes.traces.contents
+    got = processes.receiver_of(message)
+    message.path_ns = 0
+    message.place = handler_place(contents, got.message) if got else contents.place(message.target, message.wire)
+    if got and message.fate in (*OPEN_FATES, "crashed", "failed") and message.end_ns and got.turns.running is not None:
+        processes.end_of(got.turns)
+    sent = processes.sent(message.id) or (got if got and not got.message.peer else None)
+    wait = sent.turns.waits.get(message.id) if sent else None
+    if sent and wait and wait.began and (asker := sent.turns.got.get((wait.owner, wait.began.actor))):
+        count = bisect_right(asker.loops, wait.began.end_ns, key=lambda each: each.at_ns)
+        message.loop = asker.loops[count - 1] if count else None
+    if message.answer_body is not None and message.fate in ("answered", "handled"):
+        kind = got.message.kind if got else message.kind
+        text = contents.answer(kind, message.answer_body, (message.target, message.sender), is_error=False)
+        # Within a process, only its reader's wait for items may show that a message asked for a stream.
+        is_stream = message.is_stream or (sent is not None and message.id in sent.turns.streams)
+        message.answer = f"a stream of {counted(int(text), 'item')}" if is_stream and text.isdigit() else text
 
 
 def _lacking(processes: RequestProcesses, request: TracedRequest) -> set[str]:
     """Return the processes in which an earlier start of the reading may explain much more."""
     process_of = processes.traces.process_of
-    found = _with_missed_turns(processes, request.messages)
+    handled = (processes.receiver_of(each) for each in request.messages if each.handled_ns and not each.is_inner)
+    found = {got.turns.process for got in handled if got and got.message.began is None and got.turns.is_unsure}
     read = {turns.process for turns in processes.read.values() if turns.has_times}
     nameless = [part for part in request.parts if _is_nameless(part) and process_of(part.node) in (*read, "")]
     unknown_ns = sum(part.end_ns - part.start_ns for part in nameless)
     if unknown_ns > max(DOUBT_NS, (request.end_ns - request.start_ns) // 5):
         rows = {part.row for part in nameless}
-        hops = [each.hop for each in request.messages if each.hop.id in rows]
+        messages = [each for each in request.messages if each.id in rows]
         found |= {process_of(part.node) for part in nameless}
-        found |= {each for hop in hops for each in (hop.process, process_of(hop.sender))}
+        found |= {each for message in messages for each in (message.process, process_of(message.sender))}
     return found & {turns.process for turns in processes.read.values() if turns.start != (0, 0)}
 
 
@@ -202,71 +147,58 @@ def _is_nameless(part: PathPart) -> bool:
     return part.sort == "unknown" or part.is_unread
 
 
-def _with_path(processes: RequestProcesses, messages: list[TracedMessage], first: int, asked: int) -> TracedRequest:
+def _with_path(processes: RequestProcesses, messages: list[RunMessage], first: int, asked: int) -> TracedRequest:
     subject = messages[first]
     parents = parents_of(messages)
-    got = receiver_of(processes, subject.hop)
-    is_awaited = subject.hop.is_ask and not subject.hop.is_kept and not (got and got.message.is_job)
-    line = [first] if is_awaited else _line_to_last(messages, parents, first)
-    last = messages[line[0]]
-    start_ns = subject.start_ns or min(filter(None, (each.start_ns for each in messages[first:])), default=0)
-    known_ns = max(
-        each.end_ns or each.start_ns or 0 for each in messages[first:] if not each.hop.is_timer or each is last
-    )
-    end_ns = max(start_ns, last.end_ns or known_ns)
-    rows = {each.id: message.hop.id for message in messages[first:] for each in (message.hop, *message.hop.tries)}
-    path = CriticalPath(processes, start_ns, end_ns, subject.hop.id, rows)
+    summary = summary_of(subject)
+    line = [messages.index(summary.last)]
+    while line[-1] > first:
+        line.append(parents[line[-1]])
+    start_ns = summary.start_ns
+    end_ns = summary.end_ns
+    rows = {each.id: message.id for message in messages[first:] for each in (message, *message.tries)}
+    path = CriticalPath(processes, start_ns, end_ns, subject.id, rows)
     effect = None
     for index in line:
         _follow(processes, path, messages[index], effect, start_ns)
-        effect = messages[index].hop
-    path.add(start_ns, "unknown", subject.hop.target)
+        effect = messages[index]
+    path.add(start_ns, "unknown", subject.target)
     spent: Counter[int] = Counter()
     for part in path.parts:
         spent[part.row] += part.end_ns - part.start_ns
     for index in (*line, *range(first, len(messages))):  # of a published message, the copy on the path comes first
-        messages[index].path_ns += spent.pop(messages[index].hop.id, 0)
+        messages[index].path_ns += spent.pop(messages[index].id, 0)
     for index in reversed(range(1, len(messages))):
         messages[parents[index]].path_ns += messages[index].path_ns
-    is_exact = last.end_ns is not None and last.fate != "unknown" and (got is None or got.turns.has_times)
     reasons = _reasons(processes, path, BECAUSE_MAX)
-    request = TracedRequest(messages, subject, asked, start_ns, end_ns, path.parts[::-1], reasons, [], is_exact)
-    request.uncounted = _uncounted(processes, request, got)
+    request = TracedRequest(messages, subject, asked, start_ns, end_ns, path.parts[::-1], reasons, [])
+    request.is_exact = summary.is_exact and not processes.traces.lacks_times()
+    request.outcome = summary.outcome
+    request.uncounted = _uncounted(processes, request, processes.receiver_of(subject))
     return request
 
 
 def _uncounted(processes: RequestProcesses, request: TracedRequest, got: Located | None) -> DelayReason | None:
     """Return the longest way of a request that may be only the difference of two clocks."""
-    hop = request.subject.hop
-    ways = [(abs(shift_ns), f"to or from the host {host}") for host, shift_ns in processes.guessed.items() if host]
-    ways += [(abs(processes.guessed.get("", 0)), "to or from this host")]
-    if got and got.message.stamp and processes.traces.trial is None and processes.sent(hop.id) is None:
-        ways.append((request.start_ns - wall_ns_of(got.message.stamp), f"to {hop.target}"))
+    subject = request.subject
+    ways = [
+        (abs(shift_ns), f"to or from the host {host}") for host, shift_ns in processes.clock.guessed.items() if host
+    ]
+    ways += [(abs(processes.clock.guessed.get("", 0)), "to or from this host")]
+    if got and got.message.stamp and processes.traces.trial is None and processes.sent(subject.id) is None:
+        ways.append((request.start_ns - (got.message.stamp & WALL_MASK), f"to {subject.target}"))
     span_ns, way = max(ways)
     detail = f"not counted; the way {way} was slow, or the clocks differ"
-    return DelayReason(span_ns, PathPart("unknown", 0, span_ns, hop.id, "", detail=detail)) if span_ns > 0 else None
-
-
-def _line_to_last(messages: list[TracedMessage], parents: list[int], first: int) -> list[int]:
-    """Return the effect of a tell that ends last, and its causes. Timers, and the chatter of systems, do not count."""
-    counted = {index for index in range(first, len(messages)) if parents[index] < first}
-    for index, message in enumerate(messages):
-        if parents[index] in counted and not (message.hop.is_timer or message.is_inner or message.fate == "cancelled"):
-            counted.add(index)
-    line = [max(sorted(counted), key=lambda index: messages[index].end_ns or 0)]
-    while parents[line[-1]] >= first:
-        line.append(parents[line[-1]])
-    return line
+    return DelayReason(span_ns, PathPart("unknown", 0, span_ns, subject.id, "", detail=detail)) if span_ns > 0 else None
 
 
 def _follow(
-    processes: RequestProcesses, path: CriticalPath, message: TracedMessage, effect: Hop | None, floor_ns: int
+    processes: RequestProcesses, path: CriticalPath, message: RunMessage, effect: RunMessage | None, floor_ns: int
 ) -> None:
     """Explain a message up to its end, or up to the turn in which it has sent `effect`."""
-    hop = message.hop
     floor_ns = max(floor_ns, message.start_ns or 0)
-    got = receiver_of(processes, hop)
-    sent = processes.sent(hop.id)
+    got = processes.receiver_of(message)
+    sent = processes.sent(message.id)
     if effect is None and sent is not None and (got is None or sent.message.is_ask):
         path.asked(*sent, floor_ns)
     elif got is not None:
@@ -278,9 +210,9 @@ def _follow(
         else:
             turn = got.message.last_turn
         if turn is None and answer is None and got.turns.now_ns < path.now_ns:
-            path.after_end(got.turns, floor_ns, hop.target)
+            path.after_end(got.turns, floor_ns, message.target)
         path.served(got, floor_ns, turn)
-    path.gap(floor_ns, hop.target)
+    path.gap(floor_ns, message.target)
 
 
 def _reasons(processes: RequestProcesses, path: CriticalPath, depth_left: int) -> list[DelayReason]:
@@ -322,8 +254,8 @@ def _summed(parts: list[PathPart]) -> DelayReason:
     return reason
 
 
-def _events(traces: Traces, root: int, messages: list[TracedMessage]) -> list[Event]:
-    ids = {format_id(each.id) for message in messages for each in (message.hop, *message.hop.tries)}
+def _events(traces: Traces, root: int, messages: list[RunMessage]) -> list[Event]:
+    ids = {format_id(each.id) for message in messages for each in (message, *message.tries)}
     found = []
     for content in traces.logs():
         for event in events_with(content, f'"root_id":"{format_id(root)}"'.encode()):

@@ -5,21 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zactor.debug.blame import ROUTINE_ERRORS
-from zactor.debug.formatting import Contents, short_name
-from zactor.debug.hops import Hop
+from zactor.debug.formatting import Contents
+from zactor.debug.plain import decoded
 from zactor.debug.request.delays import DOUBT_NS, OLDER
 from zactor.debug.request.model import (
-    BAD_FATES,
-    OPEN_FATES,
     DelayReason,
-    Fate,
     FoldSort,
     PartSort,
-    TracedMessage,
     TracedRequest,
 )
+from zactor.debug.run_message import RunMessage
+from zactor.debug.verdicts import BAD_FATES, Fate
 from zactor.recording.values import LostValue
-from zactor.values.phrases import counted, cut_after
+from zactor.values.phrases import counted, cut_after, span_text
 from zactor.values.text import one_line
 
 REASONS_MAX = 3
@@ -67,25 +65,14 @@ _FOLDS: dict[FoldSort, tuple[str, str]] = {
 }
 
 
-def span_text(span_ns: int) -> str:
-    """Return a time with about three digits: `0.4 ms`, `769 ms`, `3.01 s`."""
-    if span_ns < 9_950_000:
-        return f"{span_ns / 1e6:.1f} ms"
-    if span_ns < 999_500_000:
-        return f"{span_ns / 1e6:.0f} ms"
-    return f"{span_ns / 1e9:.2f} s" if span_ns < 10**11 else f"{span_ns / 1e9:.0f} s"
-
-
-def message_text(hop: Hop, contents: Contents, length_max: int = 60) -> str:
+def message_text(message: RunMessage, contents: Contents, length_max: int = 60) -> str:
     """Return a message's name with the fields that the recording has."""
-    if not hop.wire:
+    if not message.wire:
         return "(in no recording)"
-    name = short_name(hop.wire)
-    if hop.body is None or isinstance(hop.body, LostValue):
-        return name
-    fields = contents.fields(hop.wire + hop.mark, hop.encoded_body(), (hop.target, hop.sender))
-    text = ", ".join(f"{field}={value}" for field, value in fields.items())
-    return one_line(f"{name}({cut_after(text, length_max)})")
+    if message.body is None or isinstance(decoded(message.body), LostValue):
+        return message.name
+    name, _, fields = contents.text(message.kind, message.body, (message.target, message.sender)).partition("(")
+    return one_line(f"{name}({cut_after(fields[:-1], length_max)})")
 
 
 def outcome_of(request: TracedRequest) -> str:
@@ -96,31 +83,35 @@ def outcome_of(request: TracedRequest) -> str:
         words = f"{_ENDS[subject.fate]} after {span}" if request.is_exact else _ENDS[subject.fate]
         return f"{words}: {subject.note}".partition("\n")[0] if subject.note else words
     took = f"took {span}" if request.is_exact else f"took at least {span}"
+    if request.outcome == "failed":
+        return f"{took}, and failed in an effect"
     if subject.fate == "unknown":
-        return f"{took}, and its end is unknown"
-    if any(each.fate in OPEN_FATES and each.path_ns and each.end_ns == request.end_ns for each in _effects(request)):
+        return f"{took}, and its end is unknown{subject.note.removeprefix('not known')}"
+    if request.outcome == "unanswered":
         return f"was handled, and its effects go on after {span}"
+    if request.outcome == "unknown":
+        return f"{took}, and was handled, but the end of an effect is unknown"
     if subject.answer is not None:
         return f"{took}, and answered {subject.answer}"
     return f"{took}, and was {subject.fate}{subject.note and f': {subject.note}'}"
 
 
-def _effects(request: TracedRequest) -> list[TracedMessage]:
+def _effects(request: TracedRequest) -> list[RunMessage]:
     return [each for each in request.messages if each.depth > request.subject.depth]
 
 
-def first_trouble(request: TracedRequest) -> TracedMessage | None:
+def first_trouble(request: TracedRequest) -> RunMessage | None:
     """Return the effect at which things went wrong first: one that ended badly, while none of its own effects did."""
     bad = [each for each in _effects(request) if each.fate in BAD_FATES and not each.is_inner]
-    causes = {each.hop.cause for each in bad}
-    origins = [each for each in bad if each.hop.id not in causes]
+    causes = {each.cause for each in bad}
+    origins = [each for each in bad if each.id not in causes]
     return min(origins, key=lambda each: (each.fate != "crashed", each.end_ns or 0), default=None)
 
 
-def trouble_text(trouble: TracedMessage) -> str:
+def trouble_text(trouble: RunMessage) -> str:
     """Return where and how a message has ended badly: `Order at clerk/1 (shop.py:31) FAILED: KeyError`."""
     place = trouble.place and f" ({trouble.place})"
-    return f"{short_name(trouble.hop.wire)} at {trouble.hop.target}{place} {note_of(trouble)}"
+    return f"{trouble.name} at {trouble.target}{place} {note_of(trouble)}"
 
 
 def notable_ns(request: TracedRequest) -> int:
@@ -197,12 +188,12 @@ def call_cut(text: str, length_max: int) -> str:
     return f"{text[: max(text.index('(') + 1, length_max - 4)]}...)"
 
 
-def mark_of(message: TracedMessage) -> str:
+def mark_of(message: RunMessage) -> str:
     """Return the fate of a message in a word or two, or "" if nothing is unusual."""
     return _MARKS.get(message.fate) or ROUTINE_ERRORS.get(message.error, "")
 
 
-def note_of(message: TracedMessage) -> str:
+def note_of(message: RunMessage) -> str:
     """Return the fate of a message in one line, or "" if nothing is unusual."""
     mark = _MARKS.get(message.fate, "")
     return ": ".join(filter(None, (mark, message.note))).partition("\n")[0]

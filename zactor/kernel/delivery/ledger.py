@@ -164,6 +164,8 @@ class DeadLetterCounts:
             "target": target,
             "count": kernel.dead[reason],
         }
+        if mail.ask is not None:  # so its sender learns of the loss
+            fields["is_ask"] = True
         kernel.world.log(self.level(reason, target), target, "dead_letter", fields)
         self._tell_owner()
 
