@@ -13,7 +13,7 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -27,10 +27,12 @@ from zactor.kernel.formats.layouts import MARK
 from zactor.message import BUILT_IN, Opaque
 from zactor.recording.handlers import Handling
 from zactor.recording.machines import MachineShapes
-from zactor.recording.scan import RecordingFacts
 from zactor.recording.values import LostValue
 from zactor.values.phrases import cut_after
 from zactor.values.secret import BLANK, hidden, hidden_in_bytes
+
+if TYPE_CHECKING:
+    from zactor.recording.scan import RecordingFacts
 
 LENGTH_MAX = 2_000
 """The most characters of a field that are shown and searched."""

@@ -15,7 +15,7 @@ from zactor.debug.sim_info import TrialNote
 from zactor.values.event_names import BY_USER, PAUSED
 from zactor.values.words import to_json
 
-Sort = Literal["lead", "role", "down", "cut", "slow", "fault"]
+Sort = Literal["lead", "role", "down", "cut", "slow", "fault", "unknown"]
 
 LEADING = ("leader", "master")
 

@@ -7,7 +7,7 @@ const FLOOD_MIN = 1000; // waiting messages: a tenth of what a mailbox holds by 
 const MARKS_BESIDE = 3; // more marks than these stand below the name
 const MARK = 18,
   LINE = 15; // pixels, as in map.css
-const URGENCY = ["down", "cut", "stuck", "slow", "error", "lead", "fault", "role"];
+const URGENCY = ["down", "cut", "stuck", "slow", "error", "lead", "fault", "unknown", "role"];
 
 const urgency = note => (note ? URGENCY.indexOf(note.sort) : URGENCY.length);
 const byUrgency = (one, other) => urgency(one) - urgency(other);

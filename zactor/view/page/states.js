@@ -6,7 +6,8 @@ import { isFollowing, moment, page, span } from "./view.js";
 
 const RATE_SPAN_MIN = 1e9; // a rate over less than a second says little
 const LIVE_SPAN = 5e9;
-const URGENCY = ["down", "cut", "lead", "slow", "fault", "role"];
+const URGENCY = ["down", "cut", "lead", "slow", "fault", "unknown", "role"];
+const OF_THE_PAST = ["down", "unknown"]; // for the present, the processes themselves are asked
 
 let known = {};
 
@@ -91,7 +92,7 @@ export function states() {
   return nodes.map((node, lane) => {
     const now = isFollowing() ? page.now?.get(node.name) : null,
       line = node.errors.findLast(each => each.at <= at);
-    const spans = node.spans.filter(each => each.at <= at && at < each.until && !(now && each.sort === "down"));
+    const spans = node.spans.filter(each => each.at <= at && at < each.until && !(now && OF_THE_PAST.includes(each.sort)));
     if (now && now.state !== "ready")
       spans.push({ sort: now.mailbox === null ? "down" : "slow", text: now.state, others: [] });
     for (const text of Object.keys(now?.warnings ?? {})) spans.push({ sort: "fault", text, others: [] });
@@ -101,9 +102,10 @@ export function states() {
       node,
       spans,
       now,
-      state: now?.state ?? spans.find(each => each.sort === "down")?.text ?? (node.kind ? "ready" : "outside"),
+      state: now?.state ?? spans.find(each => OF_THE_PAST.includes(each.sort))?.text ?? (node.kind ? "ready" : "outside"),
       error: error.replace(`${node.name}: `, "").replace(`${node.name} failed`, "failed"),
-      mailbox: now ? now.mailbox : waiting[lane], // null if the process does not answer
+      // The mailbox is null if the process does not answer, or was not recorded.
+      mailbox: now ? now.mailbox : spans.some(each => each.sort === "unknown") ? null : waiting[lane],
       // The requests of a gateway pass no mailbox, so its rate is that of the messages which it sends for them.
       rate: node.kind.startsWith("gateway.") ? outgoing[lane] : (now?.handled_per_s ?? incoming[lane]),
     };
