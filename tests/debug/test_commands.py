@@ -110,6 +110,14 @@ class Clerk(Actor):
             client = KvClient(self, self.store)
             await client.put(b"shelf", b"jasmine")
             await client.get(b"shelf")
+        elif message.how == "together":
+            self.client = KvClient(self, self.store)
+            await self.client.put(b"first", b"")
+            for _ in range(3):
+                self.tell(self.ref, Note(how="shared"))
+            await self.sleep(1)
+        elif message.how == "shared":
+            await self.client.put(b"shelf", b"jasmine")
         elif message.how == "files":
             await FilesClient(self, self.store).put(io.BytesIO(), "/tea.txt")
         else:
@@ -221,6 +229,18 @@ def test_the_commands_of_a_users_machine_are_shown_without_their_secrets(
     assert "AppendEntries(commands=[Pay(cents=5, pin=***)]" in text
     assert "REFUSED: closed" in next(line for line in text.splitlines()[::-1] if 'Query(query="total"' in line)
     assert lost._with_commands([letter], tmp_path)[0].message.startswith("Submit(commands=[Pay(cents=5, pin=***)]")
+
+
+def test_a_request_has_a_row_for_a_submit_that_another_request_has_caused(tmp_path: Path) -> None:
+    traces = record(tmp_path, "raft.peer", "together", machine="kv.store")
+    notes = requests_in(traces, "Note", [WhereCondition("how=shared")])
+
+    requests = [read_request(traces, traces.root_of(each.id), each.id) for each in notes]
+
+    submits = [[each for each in request.subject.effects if each.name == "Submit"] for request in requests]
+    assert len({(submit.id, submit.target, submit.fate) for (submit,) in submits}) == 1
+    assert [submit.note for (submit,) in submits].count("sent for another request, too") == 2
+    assert all(submit.path_ns for (submit,) in submits)
 
 
 def test_the_commands_of_the_file_system_are_shown(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -238,7 +238,7 @@ def test_an_older_recording_has_no_exact_time():
 
     assert (request.subject.fate, request.is_exact) == ("answered", False)
     assert {part.sort for part in request.parts} <= {"way", "unknown"}
-    assert " unknown: an older zactor" in reason_text(request.reasons[1])
+    assert " unknown: an older zactor" in reason_text(request.reasons[0])
 
 
 def test_the_list_of_an_older_run_says_that_its_times_may_be_too_short(capsys):

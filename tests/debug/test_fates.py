@@ -116,7 +116,7 @@ def test_a_process_that_dies_between_turns_blames_no_message(tmp_path):
     run.virtual.on_death()
     traces = run.traces()
 
-    assert running_at_end(run.folder / "p.1.rec", traces.contents) is None
+    assert running_at_end(run.folder / "p.1.rec") is None
     assert fates(run.read(traces.last_of("Work"))) == ["handled"]
 
 
@@ -134,7 +134,7 @@ def test_a_node_that_has_only_started_runs_no_handler(tmp_path):
 
     run.virtual.processes["p"].kernel.life.add("late", Worker)
 
-    assert running_at_end(tmp_path / "p.1.rec", run.traces().contents) is None
+    assert running_at_end(tmp_path / "p.1.rec") is None
 
 
 @pytest.mark.parametrize(("launcher_ahead_s", "incarnation", "words"), [(-60, 1, "p died"), (60, 0, "still running")])

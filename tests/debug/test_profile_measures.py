@@ -98,6 +98,8 @@ def test_alike_reasons_add_up_over_replicas_and_a_small_one_takes_no_line():
     reasons = [reason("code", "front", 20), reason("sync", "kv/0", 19), *[reason("sync", "kv/1", 18)] * 4]
 
     assert texts(messages.reason_lines(reasons)) == ["82% in a disk sync at kv/0"]
+    ways = [reason("way", "mover/1", 15), reason("way", "kv/0", 14), reason("way", "kv/1", 14)]
+    assert texts(messages.reason_lines(ways)) == ["100% on the way between actors"]
 
 
 def test_a_median_that_has_risen_shows_although_other_requests_are_slower():
@@ -270,12 +272,14 @@ def test_warnings_are_counted_by_name_without_echoes():
         event("dead_letters", "kv/1", NOW + S, more=40),
         event("handler_failed", "a", NOW + 2 * S, where="handler", error="KeyError"),
         event("supervised", "a", NOW + 3 * S),
+        event("lines_lost", "", BEFORE - S, count=7),
     ]
 
     assert texts(signals.warning_lines(events, SPAN)) == [
         "dead_letter at kv, 41 times, 29 s ago: more=40",
         "handler_failed at a, 1 time, 28 s ago: KeyError",
         "not_fetched at rates, 1 time, 100 s ago: status=502",
+        "lines_lost, 1 time, 101 s ago: count=7",
     ]
 
 

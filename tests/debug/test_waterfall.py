@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.debug.planted import Plan, PlantedRun, Worker
+from tests.debug.planted import Plan, PlantedRun, Work, Worker
 from zactor.cli.commands.trace import trace
 from zactor.cli.waterfall import WaterfallText
 from zactor.debug.diagram_steps import steps_of_request
@@ -119,3 +119,14 @@ def test_an_inner_message_keeps_its_row_if_it_has_a_notable_part_of_the_path(tmp
         message.kind = "raft.AppendEntries"  # no message with the name of the request counts as inner
 
     assert [row.message.target for row in folded(request).rows] == ["a", "b", "d"]
+
+
+def test_the_folds_of_a_finished_request_do_not_grow_with_the_ticks_that_it_has_started(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"}, balancer="front")
+    number = run.ask("front", Work(plan=Plan("a", "sleep")), seconds=0.1)
+    run.ask("front", Work(plan=Plan("a", "hang")), seconds=0.5)  # so the balancer goes on ticking
+    folds = folded(run.read(number)).folds
+
+    run.virtual.run(seconds=5)
+
+    assert folded(run.read(number)).folds == folds

@@ -46,7 +46,7 @@ def rows_of(found: RecordingScan) -> list[Any]:
             for row in MESSAGE.iter_unpack(found.rows)
         ],
         [(*row[:4], names[row[4]], row[5]) for row in TURN.iter_unpack(found.turns)],
-        (found.silences, found.head, found.damaged),
+        (found.silences, found.damaged),
     ]
 
 

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
-
-import numpy as np
 
 from zactor.debug.blame import TIMEOUTS
 from zactor.debug.request.folding import shared_answer, shared_text
 from zactor.debug.request.model import Waterfall
 from zactor.debug.request.sentences import mark_of, note_of
-from zactor.debug.request.tree import CAUSES_MAX
 from zactor.debug.run import PROGRAMS, RunFolder
 from zactor.debug.run_message import RunMessage
 from zactor.debug.spans import Span
@@ -48,24 +44,6 @@ class _Arrow(NamedTuple):
     text: str
     answer: str | None
     depth: int = 0
-
-
-def related(run: RunFolder, rows: list[int]) -> list[int]:
-    """Return the rows of a message, its last causes, and its nearest effects. Stops soon after `MESSAGES_MAX` rows."""
-    causes = run.messages.causes()
-    found = dict.fromkeys(rows)
-    row = rows[0]
-    for _ in range(CAUSES_MAX):
-        row = causes.item(row)
-        if row < 0:
-            break
-        found[row] = None
-    waiting = deque(rows)
-    while waiting and len(found) <= MESSAGES_MAX:
-        effects = [each for each in np.flatnonzero(causes == waiting.popleft()).tolist() if each not in found]
-        found |= dict.fromkeys(effects)
-        waiting += effects
-    return list(found)
 
 
 def steps_of(run: RunFolder, rows: Iterable[int]) -> list[DiagramStep]:

@@ -11,7 +11,7 @@ import contextlib
 import functools
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
@@ -51,7 +51,7 @@ Fields = dict[str, str]
 class Contents:
     """Decodes and formats recorded messages, by the handlers and layouts that the heads of the recordings describe."""
 
-    def __init__(self) -> None:
+    def __init__(self, heads: Iterable[RecordingFacts] = ()) -> None:
         self.handlers: dict[str, dict[str, Handling]] = {}
         """The handlers by node and wire name. Children's handlers are under "", since heads do not name children."""
         self._layouts: dict[str, bytes] = {}  # by wire name with a mark; without a mark, the last layout that was added
@@ -60,6 +60,8 @@ class Contents:
         self._shipped: dict[str, bool] = {}  # by node: whether its class is a part of zactor
         self._commands: set[str] = set()
         self.is_inner = functools.lru_cache(4096)(self._is_inner)
+        for about in heads:
+            self.add(about)
 
     def add(self, about: RecordingFacts) -> None:
         """Add the layouts and handlers from the head of a recording."""

@@ -19,7 +19,7 @@ from zactor.debug.runlog import Event, time_ns
 from zactor.debug.sightings import Sighting
 from zactor.debug.sim_info import TRUE_NS
 from zactor.debug.trace import Traces
-from zactor.debug.verdicts import MessageFacts, Stage, verdict_of
+from zactor.debug.verdicts import OLDER, MessageFacts, Stage, verdict_of
 from zactor.errors import UserError
 from zactor.message import BUILT_IN, parse_id
 from zactor.recording import scan as rows
@@ -270,7 +270,7 @@ class MessageJoin:
             if message.end_ns is None and (ended := got.restart if stage == "abandoned" else row.ended):
                 message.end_ns = scan.clock(ended)
             if stage == "returned" and not scan.has_times:
-                facts.gap = "an older zactor did not record the ends of turns"
+                facts.gap = OLDER
         elif self._traces.is_switched_off(scan.names[row.target]):
             facts.gap = f"{message.target} has `record: off`"
         elif row.flags & rows.UNSURE:

@@ -26,7 +26,6 @@ from zactor.debug.sightings import ProcessScan
 from zactor.debug.trace import Traces
 from zactor.debug.verdicts import Fate
 from zactor.recording import scan as bits
-from zactor.recording.file import HEAD_ABOUT
 from zactor.recording.scan import ASK, ATTEMPT, FAR, FOR_ENTITY, LEFT, OPEN, MessageRow
 
 BLOCK = 2048
@@ -243,7 +242,7 @@ class Messages:
     def _place_entities(self, ids: Column, flags: Column, causes: Column, is_unusual: Column) -> None:
         """Let attempts go to their entities, with the causes and the troubles of their messages."""
         hosts = [
-            {each.get("node"): each["name"] for each in scan.file.head[HEAD_ABOUT]["instances"] if "sharding" in each}
+            {each.node: each.name for each in scan.file.about.instances if each.sharding is not None}
             for scan in self._scans
         ]
         entities: dict[tuple[str, str], int] = {}

@@ -14,7 +14,6 @@ import numpy as np
 from zactor.debug import sim_info
 from zactor.debug.clocks import RecordedClock
 from zactor.debug.coverage import log_starts
-from zactor.debug.formatting import short_name, wire_of
 from zactor.debug.messages import Messages
 from zactor.debug.runlog import RunLog, stamp_of, time_ns
 from zactor.debug.sightings import ProcessScan
@@ -22,11 +21,10 @@ from zactor.debug.sim_info import TRUE_NS, SimProcessInfo, TrialNote
 from zactor.debug.spans import LogMark, Spans
 from zactor.debug.trace import Traces
 from zactor.errors import UserError
-from zactor.message import BUILT_IN, parse_id
+from zactor.message import BUILT_IN
 from zactor.recording.file import NothingRecorded
 from zactor.recording.scan import TIMER, RecordingScan
 from zactor.recording.search import EntrySearch
-from zactor.values.text import did_you_mean
 
 PROGRAMS = "@programs"
 """The shared lane of all senders that are not nodes. Commands and programs have a new name each time."""
@@ -116,26 +114,6 @@ class RunFolder:
             return f"{(at_ns - self.note.wall_ns) / 1e9:.6f} s"
         return f"{time.strftime('%H:%M:%S', time.localtime(at_ns // 10**9))}.{at_ns // 1000 % 10**6:06d}"
 
-    def rows_of(self, message: str) -> list[int]:
-        """Return the rows of a message, given by its id or as the last message of a type. Raises `UserError`."""
-        messages = self.messages
-        if message[:1].isdigit():
-            rows = messages.find(parse_id(message))
-            if not rows:
-                hint = (
-                    "Either its sender and its receiver were not recorded, or newer messages have overwritten it. "
-                    "Set `record: full` to keep all messages"
-                )
-                raise UserError(f"there is no message {message} in the run {self.folder.name}. {hint}")
-            return rows
-        kinds = {each: messages.names[each] for each in np.unique(messages.kind).tolist()}
-        wanted = [each for each, kind in kinds.items() if message in (wire_of(kind), short_name(kind))]
-        if not wanted:
-            known = sorted({short_name(kind) for kind in kinds.values()})
-            hint = did_you_mean(message, known) or f" The run has these types: {', '.join(known) or 'none'}."
-            raise UserError(f"there is no message of type {message!r} in {self.folder.name}.{hint}")
-        return messages.find(messages.id[np.isin(messages.kind, wanted)].item(-1))
-
     def has_requests(self, rows: slice) -> bool:
         """Return whether a program has sent one of these messages to a node. That is faster than listing them."""
         messages = self.messages
@@ -180,7 +158,6 @@ class RunFolder:
     def _scan(self, file: EntrySearch) -> ProcessScan | None:
         try:
             table = RecordingScan(file.path)  # `file.scan` shares its cache with the other threads
-            table.head  # noqa: B018 - it raises if the head is damaged
         except NothingRecorded:
             return None
         except UserError as problem:
@@ -191,7 +168,7 @@ class RunFolder:
         return ProcessScan(self.traces, file, table)
 
     def _nodes(self) -> dict[str, RunNode]:
-        from_heads = [SimProcessInfo(scan.process, scan.table.about.instances) for scan in self.scans]
+        from_heads = [SimProcessInfo(scan.process, scan.file.about.instances) for scan in self.scans]
         recorded = {each.name for process in from_heads for each in process.instances if each.record != "off"}
         nodes: dict[str, RunNode] = {}
         for process in (*self.note.processes, *from_heads):

@@ -51,11 +51,10 @@ class RunRecordings:
         files = sorted(self.files.values(), key=lambda file: (-file.head[HEAD_INCARNATION], is_first(file.path)))
         return [file for file in files if process in (None, file.head[HEAD_PROCESS])]
 
-    def restrict(self, since_ns: int, size_max: int) -> dict[str, int]:
+    def restrict(self, since_ns: int, size_max: int) -> None:
         """Forget the segments that end before `since_ns`, and the oldest of the others beyond `size_max` bytes.
 
-        Each process keeps its newest segment. Return each process that the budget has cut short, with the time since
-        which it is read. Call this before anything else is read.
+        Each process keeps its newest segment. Call this before anything else is read.
         """
         search = BackwardSearch(self)
         firsts: dict[Path, int] = {}
@@ -69,7 +68,6 @@ class RunRecordings:
         self.files = {path: file for path, file in self.files.items() if path in firsts}
         for path, file in self.files.items():
             file.restrict(firsts[path])
-        return {process: int(at_ns) for process, at_ns in self._window.items() if since_ns < at_ns < math.inf}
 
     def logs(self, search: BackwardSearch | None = None) -> Iterator[bytes]:
         """Yield the content of each log file, since the oldest segment of a search."""

@@ -21,6 +21,8 @@ Fate: TypeAlias = Literal[
 BAD_FATES: tuple[Fate, ...] = ("failed", "lost", "crashed")
 OPEN_FATES: tuple[Fate, ...] = ("waiting", "running")
 
+OLDER = "an older zactor did not record the ends of turns"
+
 EXPIRED = "no answer before its deadline"
 
 Stage: TypeAlias = Literal[

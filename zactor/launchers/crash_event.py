@@ -66,10 +66,10 @@ def _size(assignment: Assignment) -> dict[str, int]:
 
 
 def _running(recording: Path) -> dict[str, Any]:
-    from zactor.debug.crashes import last_handler  # most launchers never need it
+    from zactor.debug.request.running import running_at_end  # most launchers never need it
 
     try:
-        running = last_handler(recording)
+        running = running_at_end(recording)
     except (LookupError, UserError, OSError):
         return {"running": "unknown"}
     if running is None:

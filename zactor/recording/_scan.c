@@ -44,7 +44,7 @@ typedef struct {
     Name **names;
     uint32_t *slots, count, room; /* a hash table of names: their numbers plus 1 */
     uint64_t *by_id, by_id_count, by_id_room; /* a hash table of the first rows: their numbers plus 1 */
-    uint64_t now, head, damaged;
+    uint64_t now, damaged;
     uint32_t record, actor; /* the index of the present record, and the actor of the present turn */
     int is_in_turn, has_early_asks;
     Queue served; /* the messages of the present turn whose ends a further lap moves */
@@ -677,7 +677,6 @@ static void turn(Scan *scan, Reader *reader, uint32_t actor)
 
 static void entry(Scan *scan, Reader *reader)
 {
-    const uint8_t *start = reader->at;
     uint64_t fields = array(reader), kind = number(reader), used = 1;
     uint32_t target = (kind >= MAIL && kind <= INPUT) || kind == CHECKPOINT ? name(scan, text(reader)) : 0;
     if ((kind == MAIL || kind == SETTLED || kind == INPUT) && !took_nil(reader))
@@ -727,8 +726,6 @@ static void entry(Scan *scan, Reader *reader)
     }
     }
     skip(reader, fields - used);
-    if (kind == HEAD && !reader->bad)
-        scan->head = place(scan, start, reader->at - start);
 }
 
 static void finish(Scan *scan)
@@ -783,7 +780,7 @@ static int segments(Scan *scan, size_t size, const char *places, size_t count)
     return 0;
 }
 
-/* scan(content, segments, rows, turns, names, silences): fills four bytearrays; returns the head and the damage. */
+/* scan(content, segments, rows, turns, names, silences): fills four bytearrays; returns the damage. */
 static PyObject *scan_of(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     Scan scan = {0};
@@ -803,7 +800,7 @@ static PyObject *scan_of(PyObject *Py_UNUSED(module), PyObject *arguments)
         free(scan.names[each]->frames.rows), free(scan.names[each]->box.rows), free(scan.names[each]);
     free(scan.names), free(scan.slots), free(scan.by_id), free(scan.served.rows);
     PyBuffer_Release(&content), PyBuffer_Release(&places);
-    return failed ? PyErr_NoMemory() : Py_BuildValue("KK", (unsigned long long)scan.head, (unsigned long long)scan.damaged);
+    return failed ? PyErr_NoMemory() : PyLong_FromUnsignedLongLong(scan.damaged);
 }
 
 static int append(PyObject *list, Py_ssize_t value)

@@ -23,11 +23,10 @@ from typing import Any
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.errors import UserError
 from zactor.kernel.addresses import place_in
 from zactor.kernel.formats.timeline import BATCHED, BEGUN, FINISHED, IN_HANDLER, QUEUED
 from zactor.kernel.formats.wire import ACCEPTANCE, TOLD, decode_frame, targets_of, unbundled, unfolded
-from zactor.message import SEQUENCE_BITS, UNDECODABLE, Opaque
+from zactor.message import SEQUENCE_BITS, Opaque
 from zactor.recording import file as entries
 from zactor.recording.compile import compiled_path
 from zactor.recording.fields import AskRow, BootRow, MailRow, RoutedRow, TimerRow, TurnStart, named
@@ -139,56 +138,27 @@ class RecordingFacts(msgspec.Struct):
     """The types of each state machine, with the nodes that run it."""
 
 
-class SegmentHead(msgspec.Struct, array_like=True):
-    """The decoded `HEAD` entry, with which each segment begins."""
-
-    entry: int
-    format: int
-    process: str
-    incarnation: int
-    about: RecordingFacts | None
-    version: str = ""
-
-
 class RecordingScan:
-    """The tables of messages and turns in a recording's last `size_max` bytes. Raises as `file.read` does.
+    """The tables of messages and turns in a recording. Raises as `file.read` does.
 
     `part` has bytes that were read before, and lists their stretches of records as `segments_of` does.
     """
 
-    def __init__(
-        self, path: Path, size_max: int = 1 << 62, *, part: tuple[Any, list[tuple[int, int, int]]] | None = None
-    ) -> None:
-        self.path = path
+    def __init__(self, path: Path, part: tuple[Any, list[tuple[int, int, int]]] | None = None) -> None:
         content, segments = part or entries.segments_of(path)[:2]
-        _, start, end = segments[0]
-        segments = segments[-max(1, size_max // max(1, end - start)) :]
         tables = [bytearray() for _ in range(4)]
         self.rows, self.turns, names, self.silences = tables
         self.content: bytes | bytearray = content
         if (module := compiled()) is not None:
-            self._head, self.damaged = module.scan(content, array("Q", chain(*segments)), *tables)
+            self.damaged = module.scan(content, array("Q", chain(*segments)), *tables)
         else:
             scanner = Scanner(*tables)
-            self._head, self.damaged = scanner.scan(content, segments)
+            self.damaged = scanner.scan(content, segments)
             self.content = scanner.bodies
         self.names = [self.body(place).decode(errors="replace") for place in array("Q", names)]
 
     def __len__(self) -> int:
         return len(self.rows) // MESSAGE.size
-
-    @functools.cached_property
-    def head(self) -> SegmentHead:
-        """The last head that was scanned. Raises `UserError` if there is none, or if it is damaged."""
-        try:
-            return msgspec.msgpack.decode(self.body(self._head), type=SegmentHead)
-        except UNDECODABLE as problem:
-            raise UserError(f"{self.path}: cannot read the list of recorded nodes: {problem}") from None
-
-    @property
-    def about(self) -> RecordingFacts:
-        """The facts in `head`."""
-        return self.head.about or RecordingFacts()
 
     def body(self, place: int) -> bytes:
         """Return the encoded bytes that a row's `body` or `answer` points to."""
@@ -239,10 +209,10 @@ class Scanner:
         self._mailboxes: dict[str, RecordedMailbox[MessageRow]] = {}
         self._turn: TurnRow | None = None  # the present turn, until it has ended
         self._served: deque[MessageRow] = deque()  # the messages of that turn whose ends a further lap moves
-        self._now = self._head = self._record = self._actor = self._name("")
+        self._now = self._record = self._actor = self._name("")
 
-    def scan(self, content: bytes, segments: list[tuple[int, int, int]]) -> tuple[int, int]:
-        """Fill the tables. Return the last head's place in `bodies`, and the number of damaged records."""
+    def scan(self, content: bytes, segments: list[tuple[int, int, int]]) -> int:
+        """Fill the tables. Return the number of damaged records."""
         damaged = 0
         for self._record, payload in enumerate(_records(content, segments)):
             try:
@@ -258,7 +228,7 @@ class Scanner:
                     table += form.pack(*msgspec.structs.astuple(row))
                 except struct.error:
                     damaged += 1
-        return self._head, damaged
+        return damaged
 
     def _finish(self) -> None:
         self._break_turn()
@@ -302,8 +272,6 @@ class Scanner:
         elif kind == entries.POSTED:
             target, is_local, mail = fields
             self._mail_row(target, mail, 0 if is_local else LEFT)
-        elif kind == entries.HEAD:
-            self._head = self._body([kind, *fields])
 
     # --- rows
     def _add(self, row: MessageRow) -> MessageRow:

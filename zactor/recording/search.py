@@ -10,6 +10,7 @@ The place of a record is the index of its segment, oldest first, and its index i
 from __future__ import annotations
 
 import contextlib
+import functools
 import mmap
 import time
 from array import array
@@ -25,6 +26,8 @@ from zactor.recording.fields import TurnStart
 from zactor.recording.file import (
     FIRST_RECORD,
     FRAME_TIME,
+    HEAD,
+    HEAD_ABOUT,
     INPUT,
     KIND,
     LAP,
@@ -44,7 +47,7 @@ from zactor.recording.file import (
     segments_of,
     start_at,
 )
-from zactor.recording.scan import RecordingScan, compiled
+from zactor.recording.scan import RecordingFacts, RecordingScan, compiled
 from zactor.recording.tape import END, HEADER
 from zactor.recording.values import Payload, decode_entries
 
@@ -52,8 +55,6 @@ Place: TypeAlias = tuple[int, int]
 
 HOLE_BYTES_MAX = 64 << 10
 """How far a search looks for records behind zeros. A longer stretch of zeros counts as the end of its segment."""
-
-BLOCK_BYTES = 32 << 10
 
 CACHE_BYTES = 64 << 20
 """How much of the segments that were used last stays in memory, for all recordings of a run together."""
@@ -115,8 +116,15 @@ class EntrySearch:
         self._indexes: dict[int, _RecordIndex] = {}  # by the segment's offset
         self._misses: set[tuple[bytes, int]] = set()  # each needle with a segment that lacks it
         self._is_restricted = False
-        self._block = b""
-        self._block_offset = 0
+
+    @functools.cached_property
+    def about(self) -> RecordingFacts:
+        """The facts of the last head, which adds the classes of children to the first. Empty if they are damaged."""
+        heads = (entry for _, entry in self.at(self.places_back(b"instances")) if entry[KIND] == HEAD)
+        for head in (next(heads, self.head), self.head):
+            with contextlib.suppress(LookupError, msgspec.MsgspecError):
+                return msgspec.convert(head[HEAD_ABOUT], RecordingFacts)
+        return RecordingFacts()
 
     def restrict(self, first: int) -> None:
         """Forget the segments before the one with this index, as if a ring had overwritten them. Places change."""
@@ -137,7 +145,7 @@ class EntrySearch:
             (each.ordinal, each.offset + FIRST_RECORD, each.offset + self.size_of(number))
             for number, each in enumerate(self.segments)
         ]
-        return RecordingScan(self.path, part=(segments_of(self.path)[0], segments))
+        return RecordingScan(self.path, (segments_of(self.path)[0], segments))
 
     def scan_between(self, first: Place, end: Place) -> RecordingScan:
         """Return the scan of the records from the place `first` up to the place `end`."""
@@ -158,7 +166,7 @@ class EntrySearch:
             at = content.tell()
             content.write(memoryview(self._content(number))[start:end])
             segments.append((self.segments[number].ordinal, at, content.tell()))
-        return RecordingScan(self.path, part=(content, segments))
+        return RecordingScan(self.path, (content, segments))
 
     # --- searches
     def find(self, needle: bytes) -> Iterator[tuple[Place, Payload]]:
@@ -345,20 +353,10 @@ class EntrySearch:
     def _entries(self, number: int, index: int) -> list[Payload]:
         segment = self.segments[number]
         start, end = self._index(number).bounds[index : index + 2]
-        content = self._cache.get((self.path, segment.offset))
-        record = self._from_block(segment.offset + start, end - start) if content is None else content[start:end]
+        record = self._content(number)[start:end]
         if not is_record(record, segment.ordinal, 0, len(record)):
             return []  # a damaged record may still decode, to wrong values
         return _decoded(record[HEADER.size :])
-
-    def _from_block(self, offset: int, size: int) -> bytes:
-        """Return a record of a segment that has left the cache. The following records are read with it."""
-        at = offset - self._block_offset
-        if not 0 <= at <= len(self._block) - size:
-            self._block = self._bytes[offset : offset + max(size, BLOCK_BYTES)]
-            self._block_offset = offset
-            at = 0
-        return self._block[at : at + size]
 
 
 def turn_of(entry: Payload) -> TurnStart | None:

@@ -9,6 +9,7 @@ from typing import Annotated
 import typer
 
 from zactor.cli import terminal
+from zactor.cli.commands.trace import number_of, root_of
 from zactor.cli.common import (
     DirOption,
     NodeOption,
@@ -66,7 +67,7 @@ def diagram(
     --until or -n, nothing is folded. Files and the other formats are always whole.
     """
     need_numpy()
-    from zactor.debug.diagram_steps import MESSAGES_MAX, related, steps_of, steps_of_request
+    from zactor.debug.diagram_steps import MESSAGES_MAX, steps_of, steps_of_request
     from zactor.view.diagram import FORMATS, as_text
 
     form = form or SUFFIXES.get(output.suffix if output else "", "text")
@@ -75,22 +76,25 @@ def diagram(
     whole = read_run(*place_of(run, topology, folder))
     is_fitted = form == "text" and not is_whole and (output is None or str(output) == "-")
     columns = screen_columns()
-    if is_fitted and message and not (since or until or node):
-        number = whole.messages.id.item(whole.rows_of(message)[0])
-        if (root := whole.traces.root_of(number)) is not None:
-            waterfall = folded(read_request(whole.traces, root, number), ROWS_MAX)
-            lines = list(as_text(steps_of_request(whole, waterfall), columns))
-            if waterfall.folds:
-                lines += terminal.wrapped(f"folded: {folds_text(waterfall.folds)}; --all shows them", columns, "  ")
-            write_pieces((f"{line}\n".encode() for line in lines), output)
-            return
+    request = None
+    if message:
+        number = number_of(whole.traces, message, [])
+        request = read_request(whole.traces, root_of(whole.traces, message, number), number)
+    if is_fitted and request and not (since or until or node):
+        waterfall = folded(request, ROWS_MAX)
+        lines = list(as_text(steps_of_request(whole, waterfall), columns))
+        if waterfall.folds:
+            lines += terminal.wrapped(f"folded: {folds_text(waterfall.folds)}; --all shows them", columns, "  ")
+        write_pieces((f"{line}\n".encode() for line in lines), output)
+        return
     messages = whole.messages
     first_ns, last_ns = times_of(whole, since, until)
     within = messages.sent_between(first_ns, last_ns)
     chosen: Iterable[int]
-    if message:
+    if request:
         which = "nearest"
-        chosen = related(whole, whole.rows_of(message))
+        nearest = sorted(request.messages, key=lambda each: abs(each.depth - request.subject.depth))
+        chosen = (row for each in nearest for row in messages.find(each.id, each.target)[:1])
     elif since:
         which = "first"
         chosen = within

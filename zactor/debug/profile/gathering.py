@@ -36,7 +36,7 @@ from zactor.debug.sightings import ProcessScan, Sighting
 from zactor.debug.trace import Traces
 from zactor.kernel.formats.work import ActorWork
 from zactor.message import format_id
-from zactor.recording.file import HEAD_ABOUT, HEAD_PROCESS
+from zactor.recording.file import HEAD_PROCESS
 from zactor.recording.scan import compiled
 from zactor.recording.vitals import vitals_in
 from zactor.values.phrases import counted, first_few
@@ -131,7 +131,7 @@ class ProfileReader:
             sightings += found
             if whole_ns := traces.times.whole_since_ns(scan.process):
                 read_ns = max(read_ns, whole_ns - self._ahead_ns.get(scan.process, 0))
-            for node in (group_of(each["name"]) for each in scan.file.head[HEAD_ABOUT]["instances"]):
+            for node in (group_of(each.name) for each in scan.file.about.instances):
                 since_ns[node] = max(read_ns, since_ns.get(node, 0))
         if unread := len(traces.recordings.files) - len(scans):
             self._left_out.append(f"{counted(unread, 'recording')} (no time)")

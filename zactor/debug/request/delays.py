@@ -29,8 +29,6 @@ SILENCE_NS = 10 * DOUBT_NS
 FILLING_NS = 1_000_000
 """A message of a batch that waits longer at an idle actor has waited for further messages."""
 
-OLDER = "an older zactor did not record the ends of turns"
-
 
 class Obstacle(NamedTuple):
     """A handler behind which the path has waited for long. `turn` is its last one of that wait, if it was read."""
@@ -98,7 +96,7 @@ class PathParts:
 
     def gap(self, since_ns: int, node: str, why: str = "") -> None:
         """Explain a time of which nothing is recorded."""
-        if self.now_ns - since_ns > DOUBT_NS or why is OLDER:
+        if self.now_ns - since_ns > DOUBT_NS:
             self.add(since_ns, "unknown", node, detail=why)
         self.add(since_ns, "way", node)
 
@@ -218,7 +216,7 @@ class PathParts:
 
     def _idle(self, turns: ProcessTurns, since_ns: int, node: str) -> None:
         self._stall(turns, since_ns, node)
-        self.gap(since_ns, node, "" if turns.has_times else OLDER)
+        self.gap(since_ns, node)
 
     def _span(self, turns: ProcessTurns, span: BusySpan, since_ns: int, node: str, own: SeenMessage | None) -> None:
         suspects = [turns.got.get((number, span.actor)) for number in dict.fromkeys(span.messages)]

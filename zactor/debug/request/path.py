@@ -23,7 +23,7 @@ from zactor.debug.envelopes import form_of
 from zactor.debug.formatting import short_name, wire_of
 from zactor.debug.process_ends import ProcessEnd
 from zactor.debug.request.awaited import awaited_at, last_step, results_that_woke
-from zactor.debug.request.delays import DOUBT_NS, OLDER, PathParts
+from zactor.debug.request.delays import DOUBT_NS, PathParts
 from zactor.debug.request.model import PartSort
 from zactor.debug.request.processes import Located, RequestProcesses
 from zactor.debug.request.turns import UNNAMED, ProcessTurns, SeenMessage, SeenWait, TimedTurn
@@ -51,6 +51,8 @@ class CriticalPath(PathParts):
         self._rows = rows
         self._start_ns = start_ns  # how far back an obstacle is followed
         self._depth = 0
+        self.shared: dict[SeenMessage, int] = {}
+        """The asks of other requests whose answers a handler of this one has awaited, with the row of that handler."""
         self._waiters: list[SeenMessage] = []  # the handlers whose waits are being explained
 
     @contextmanager
@@ -142,9 +144,7 @@ class CriticalPath(PathParts):
     def _flight(self, sender: ProcessTurns, receiver: ProcessTurns, left_ns: int, node: str) -> None:
         with self._past_obstacles():
             self.unheard(receiver, left_ns, node)
-        if not (sender.has_times and receiver.has_times):
-            self.gap(left_ns, node, OLDER)
-        elif not self._processes.clock.is_shared(sender.process, receiver.process):
+        if not self._processes.clock.is_shared(sender.process, receiver.process):
             self.gap(left_ns, node, "the way, or the clocks of the hosts differ")
         self.add(left_ns, "way", node)
 
@@ -276,14 +276,14 @@ class CriticalPath(PathParts):
             if len(suspects) == 1:  # another handler has begun that wait
                 self._wait(turns, suspects[0], since_ns, message, is_over=False)
             elif suspects:
-                self.gap(since_ns, message.target, _doubt_text(suspects) if turns.has_times else OLDER)
-            elif is_balancer and turns.has_times:
+                self.gap(since_ns, message.target, _doubt_text(suspects))
+            elif is_balancer:
                 self.queue(turns, since_ns, message.target)
             elif turn is not None:
                 self._chase(turns, turn, since_ns, message)
-            if self._processes.traces.contents.machine_of([message.target]) is not NO_MACHINE and turns.has_times:
+            if self._processes.traces.contents.machine_of([message.target]) is not NO_MACHINE:
                 self._syncs(got, since_ns)
-            self.gap(since_ns, message.target, "it had the message, and had not answered" if turns.has_times else OLDER)
+            self.gap(since_ns, message.target, "it had the message, and had not answered")
             turn = before
         self._waiters.pop()
 
@@ -313,9 +313,11 @@ class CriticalPath(PathParts):
         floor_ns = max(floor_ns, wait.since_ns or turns.turns[0].at_ns)
         stream = turns.waits.get(wait.detail) if wait.sort == ITEMS else None
         if (ask := (stream or wait).ask) is not None:
+            waiter = self._waiters[-1] if self._waiters else None
+            is_foreign = ask.id not in self._rows and ask.cause not in self._rows
+            if waiter and waiter.id in self._rows and is_foreign and ask.sender == waiter.target:
+                self.shared[ask] = self._rows[waiter.id]
             self.asked(turns, ask, floor_ns)
-        elif not turns.has_times:
-            self.gap(floor_ns, node, OLDER)
         elif wait.sort == CAPACITY:
             self.add(floor_ns, "mailbox", wait.detail, None, "for room in its full mailbox or connection")
         elif wait.sort == READER:
@@ -379,8 +381,6 @@ class CriticalPath(PathParts):
         if holder is not None and holder.began is not None:
             self.mailbox(got, max(floor_ns, holder.began.at_ns))
         self.unheard(turns, floor_ns, timer.target)
-        if not turns.has_times:
-            self.gap(floor_ns, timer.target, OLDER)
         self.add(floor_ns, "sleep", timer.entity or timer.target, None, f"until the timer {short_name(timer.kind)}")
 
     def _entity(self, got: Located, floor_ns: int) -> None:
@@ -397,8 +397,6 @@ class CriticalPath(PathParts):
                 continue
             if woke and is_step and woke.cause in causes and woke.cause != visitor.id:
                 continue  # it came while the step ran
-            if not turns.has_times:
-                break
             self.unheard(turns, turn.end_ns, message.target, with_stalls=not is_step)
             if woke is None or woke is message:
                 if is_run and turns.answer_to(message) is None:
@@ -414,7 +412,7 @@ class CriticalPath(PathParts):
             woke = visitor
         if self.now_ns - floor_ns > DOUBT_NS:
             self.unheard(turns, floor_ns, message.target)
-        self.gap(floor_ns, node, "its shard had not begun it" if turns.has_times else OLDER)
+        self.gap(floor_ns, node, "its shard had not begun it")
 
 
 def _next_visitor(got: Located, at_ns: int, visits: list[tuple[TimedTurn, SeenMessage]]) -> SeenMessage | None:

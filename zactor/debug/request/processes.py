@@ -141,7 +141,7 @@ class RequestProcesses:
         """Yield the pauses of an actor's process. A recording cannot tell them from work, so the log does."""
         process = self.traces.process_of(actor)
         for turns in self.read.values():
-            if turns.process != process or not (turns.turns and turns.has_times) or self.traces.trial is not None:
+            if turns.process != process or not turns.turns or self.traces.trial is not None:
                 continue
             last = turns.turns[-1]
             ahead_ns = (last.when.stamp & WALL_MASK) - last.at_ns
@@ -168,7 +168,7 @@ class RequestProcesses:
         """Return how a process has gone on after its last record, and let a turn without an end last until then."""
         turns.read_to(turns.file.end())
         end = end_of(self.traces, turns.file, turns.clock) if turns.is_at_end and turns.turns else None
-        if end is not None and turns.running is not None and turns.has_times and end.at_ns > turns.now_ns:
+        if end is not None and turns.running is not None and end.at_ns > turns.now_ns:
             last = turns.turns[-1]
             turns.spans.append(BusySpan(turns.now_ns, end.at_ns, last.actor, turns.running, IN_HANDLER, last))
             last.end_ns = end.at_ns

@@ -14,13 +14,16 @@ from zactor.debug.request.path import CriticalPath
 from zactor.debug.request.processes import Located, RequestProcesses
 from zactor.debug.request.summary import summary_of
 from zactor.debug.request.tree import RequestTree
-from zactor.debug.request.turns import RECORDS_BACK, handler_place
+from zactor.debug.request.turns import RECORDS_BACK, SeenMessage, handler_place
 from zactor.debug.run_message import RunMessage
 from zactor.debug.runlog import Event, events_with, stamp_of
 from zactor.debug.trace import Traces
-from zactor.debug.verdicts import OPEN_FATES
+from zactor.debug.verdicts import OLDER, OPEN_FATES
 from zactor.message import format_id
 from zactor.values.phrases import counted
+
+SHARED_MAX = 8
+"""The most asks of other requests that get a row. Each needs a search."""
 
 BECAUSE_MAX = 3
 """How many handlers are followed that each wait behind another."""
@@ -33,9 +36,33 @@ def read_request(traces: Traces, root: int, number: int, part_max: int = 0) -> T
     """
     tree = RequestTree(traces, root, number, part_max)
     subject = _subject(traces.contents, tree)
-    messages = list(walk(_line_to(tree, subject)))
-    first = next(index for index, each in enumerate(messages) if each.id == subject.id)
-    subject = messages[first]
+    top = _line_to(tree, subject)
+    request, shared = _read(traces, tree, top, subject.id)
+    rows = {each.id: each for each in request.messages}
+    # A client of a store sends the commands of several requests in one message, which has only one as its cause.
+    if asks := [
+        ask for ask, row in shared.items() if traces.contents.has_users_handler(rows[row].target, rows[row].kind)
+    ]:
+        for ask in asks[::-1][:SHARED_MAX]:
+            message = RequestTree(traces, ask.root or ask.id, ask.id).asked
+            message.effects = []
+            message.note = message.note or "sent for another request, too"
+            rows[shared[ask]].effects.append(message)
+        request, _ = _read(traces, tree, top, subject.id)
+    messages = request.messages
+    if not subject.is_awaited and any(each.id in tree.cut_causes for each in messages if each.depth >= subject.depth):
+        request.is_exact = False  # a tell lasts until its last effect has ended
+    request.events = _events(traces, root, messages)
+    request.left_out = tree.left_out
+    return request
+
+
+def _read(
+    traces: Traces, tree: RequestTree, top: RunMessage, number: int
+) -> tuple[TracedRequest, dict[SeenMessage, int]]:
+    """Return a request with its path, and the asks that it has shared. The turns are read as far back as is needed."""
+    messages = list(walk(top))
+    first = next(index for index, each in enumerate(messages) if each.id == number)
     back = defaultdict[str, int](lambda: RECORDS_BACK[0])
     lacking: set[str] = set()
     for count in RECORDS_BACK:
@@ -43,14 +70,10 @@ def read_request(traces: Traces, root: int, number: int, part_max: int = 0) -> T
         processes = RequestProcesses(traces, tree.clock, tree.places(messages[first:]), back)
         for message in messages:
             _add_details(processes, message)
-        request = _with_path(processes, messages, first, tree.asked.id)
+        request, path = _with_path(processes, messages, first, tree.asked.id)
         if not (lacking := _lacking(processes, request)):
             break
-    if not subject.is_awaited and any(each.id in tree.cut_causes for each in messages[first:]):
-        request.is_exact = False  # a tell lasts until its last effect has ended
-    request.events = _events(traces, root, messages)
-    request.left_out = tree.left_out
-    return request
+    return request, path.shared
 
 
 def walk(top: RunMessage) -> Iterator[RunMessage]:
@@ -147,7 +170,9 @@ def _is_nameless(part: PathPart) -> bool:
     return part.sort == "unknown" or part.is_unread
 
 
-def _with_path(processes: RequestProcesses, messages: list[RunMessage], first: int, asked: int) -> TracedRequest:
+def _with_path(
+    processes: RequestProcesses, messages: list[RunMessage], first: int, asked: int
+) -> tuple[TracedRequest, CriticalPath]:
     subject = messages[first]
     parents = parents_of(messages)
     summary = summary_of(subject)
@@ -159,10 +184,11 @@ def _with_path(processes: RequestProcesses, messages: list[RunMessage], first: i
     rows = {each.id: message.id for message in messages[first:] for each in (message, *message.tries)}
     path = CriticalPath(processes, start_ns, end_ns, subject.id, rows)
     effect = None
-    for index in line:
+    is_older = not all(turns.has_times for turns in processes.read.values())
+    for index in () if is_older else line:
         _follow(processes, path, messages[index], effect, start_ns)
         effect = messages[index]
-    path.add(start_ns, "unknown", subject.target)
+    path.add(start_ns, "unknown", "" if is_older else subject.target, detail=OLDER if is_older else "")
     spent: Counter[int] = Counter()
     for part in path.parts:
         spent[part.row] += part.end_ns - part.start_ns
@@ -172,10 +198,10 @@ def _with_path(processes: RequestProcesses, messages: list[RunMessage], first: i
         messages[parents[index]].path_ns += messages[index].path_ns
     reasons = _reasons(processes, path, BECAUSE_MAX)
     request = TracedRequest(messages, subject, asked, start_ns, end_ns, path.parts[::-1], reasons, [])
-    request.is_exact = summary.is_exact and not processes.traces.lacks_times()
+    request.is_exact = summary.is_exact and not is_older
     request.outcome = summary.outcome
     request.uncounted = _uncounted(processes, request, processes.receiver_of(subject))
-    return request
+    return request, path
 
 
 def _uncounted(processes: RequestProcesses, request: TracedRequest, got: Located | None) -> DelayReason | None:

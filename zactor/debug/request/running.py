@@ -5,13 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from zactor.debug.coverage import wall_offset_ns
-from zactor.debug.formatting import Contents
 from zactor.debug.request.model import RunningHandler
 from zactor.debug.request.turns import RECORDS_BACK, ProcessTurns, named_message
 from zactor.recording.search import EntrySearch
 
 
-def running_at_end(recording: Path | EntrySearch, contents: Contents) -> RunningHandler | None:
+def running_at_end(recording: Path | EntrySearch) -> RunningHandler | None:
     """Return the turn in which a recording ends. Return None if it ends between turns.
 
     Raises LookupError if the recording cannot tell, since it is cut, damaged or older. Raises as `file.read` does.
@@ -24,7 +23,7 @@ def running_at_end(recording: Path | EntrySearch, contents: Contents) -> Running
         return None
     last = turns.turns[-1]
     found = [turns.got.get((number, last.actor)) for number in dict.fromkeys(turns.running)]
-    messages = [named_message(contents, each) for each in found if each and each.kind]
+    messages = [named_message(turns.contents, each) for each in found if each and each.kind]
     return RunningHandler(last.actor, turns.now_ns, messages if len(messages) == len(found) else [])
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.formatting import Contents
 from zactor.debug.plain import decoded
-from zactor.debug.request.delays import DOUBT_NS, OLDER
+from zactor.debug.request.delays import DOUBT_NS
 from zactor.debug.request.model import (
     DelayReason,
     FoldSort,
@@ -161,8 +161,6 @@ def reason_text(reason: DelayReason, length_max: int = 60) -> str:
         words = "on the way between actors" if reason.count > 1 else f"on the way to {node}{detail}"
         if reason.count == 1 and not detail and part.end_ns - part.start_ns > DOUBT_NS:
             words += ": in the network, or a process did not get to run"
-    elif part.detail == OLDER:  # the time before a turn may have gone to any node, so none is named
-        words = f"unknown: {OLDER}"
     else:
         behind = f"behind work like {what}" if what else "waiting for a worker"
         meanwhile = "outside of any handler"
