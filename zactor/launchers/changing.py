@@ -105,7 +105,7 @@ class Changing:
                 return RequestOutcome(failed=stay | outcome.failed, late=outcome.late)
             step = await self._step(self._wanted, self._run.plan(self._wanted))  # `_bring_in` may have changed the run
         groups = GroupTurns(self._asking, self._run.topology, lambda: self._run.ready)
-        restarted = [change.node for change in step.changes if change.sign == "~"]
+        launched = [change.node for change in step.changes if change.sign in "+~"]
         outcome = await self._take_in_turns(step, groups)
         self._note_leaving(self._going, are_leaving=False)
         for name in sharded(step.state.relocations, self._wanted):  # the instance's folder has stayed behind
@@ -113,7 +113,7 @@ class Changing:
             coming[node] = (*coming.get(node, ()), name)
         started = {node: [name for name in names if name not in outcome.failed] for node, names in coming.items()}
         outcome = outcome.and_then(await self._welcome(started))
-        return (await groups.await_peers([name for name in restarted if name not in outcome.failed])).and_then(outcome)
+        return (await groups.await_peers([name for name in launched if name not in outcome.failed])).and_then(outcome)
 
     def _turns(self, step: ChangeStep) -> Turns:
         """Return the processes that a `ChangeStep` restarts one at a time, with their nodes."""

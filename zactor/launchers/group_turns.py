@@ -54,7 +54,7 @@ class GroupTurns:
         return RequestOutcome()
 
     async def await_peers(self, names: Collection[str], *, insists: bool = False) -> RequestOutcome:
-        """Wait until the peers among these restarted instances have caught up.
+        """Wait until the peers among these started instances have caught up.
 
         A peer that finds no leader has failed only if the wait `insists`: its group may lack a quorum on purpose.
         """
@@ -62,7 +62,7 @@ class GroupTurns:
         for name in (each for each in self._peers_beside(names) if each in names):
             verdict = await self._resizer.poll(node_name(name), MayRestart(), [name], insists=insists)
             if verdict.word != "yes" and (insists or verdict.word != "pass"):
-                outcome.failed[name] = f"it has restarted, but {verdict.text.removeprefix(f'{name}: ')}"
+                outcome.failed[name] = f"it has started, but {verdict.text.removeprefix(f'{name}: ')}"
                 outcome.late |= verdict.word != "no"
         return outcome
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -68,7 +68,8 @@ class ReadLoan(Message[LoanPage]):
     token: int
 
 
-class LentState(NamedTuple):
+@dataclass(repr=False)  # `asyncio.run` takes the `repr` of its result, which lasts 25 s for 300 MB
+class LentState:
     """A loan with its items."""
 
     loan: StateLoan

@@ -33,8 +33,11 @@ if TYPE_CHECKING:
     from .member import Member
     from .protocols import Core
 
-RECENT_NS = 10**9
-"""The time in which a follower must reach the leader's commit index, and for which it then counts as caught up."""
+LAG_NS_MAX = 10**9
+"""The time in which a follower must reach the leader's commit index."""
+
+CAUGHT_UP_NS = 5 * 10**9
+"""The time for which it then counts as caught up. A peer that hangs delays the launcher's next question by seconds."""
 
 HANDOVER_TIMEOUTS = 4
 """Election timeouts after which a leader restarts without a successor. It may be the only proposer."""
@@ -107,7 +110,7 @@ class RestartReadiness:
         if going and regrouping.has_quorum(staying) and not regrouping.has_quorum(staying & regrouping.alive()):
             away = ", ".join(sorted(staying - regrouping.alive()))
             is_hoped = regrouping.has_quorum(staying & regrouping.alive(SILENT_TIMEOUTS))
-            return "wait" if is_hoped else "no", f"the group would have no quorum, since {away} cannot vote now"
+            return "wait" if is_hoped else "no", f"the group would have no quorum; bring {away} back first"
         if member.own_name not in going:
             return "yes", ""
         if self._handover[0] is not member.core.leadership:
@@ -150,13 +153,13 @@ class RestartReadiness:
             leader, question, _ = self._service.reads.question_for_leader()
             committed = await member.ask(leader, question, timeout_s=AWAY_S)
             wanted = committed if self._digests.code else 0  # an acceptor alone applies nothing
-            until_ns = member.now_ns() + RECENT_NS
+            until_ns = member.now_ns() + LAG_NS_MAX
             while member.applied_index < wanted and member.now_ns() < until_ns:
                 await member.sleep(LOOK_S)
             has_reached = member.applied_index >= wanted
             await self._compare_with(leader)
             if has_reached:
-                self._caught_up = leader.name, member.now_ns() + RECENT_NS
+                self._caught_up = leader.name, member.now_ns() + CAUGHT_UP_NS
         self._is_following = False
 
     async def _compare_with(self, leader: Ref[Any]) -> None:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from zactor.clients.topology_client import TopologyClient
-from zactor.errors import Failure, Refused, Unhandled, ZactorError
+from zactor.errors import Failure, Refused, Unhandled, UserError, ZactorError
 from zactor.home.folders import Home, command_name
 from zactor.plugins.apart import apart, within
 from zactor.plugins.machines import code_of
@@ -47,7 +47,10 @@ def check_machines(
 
     Return a warning for each node that cannot be tried. Raises `Refused`.
     """
-    return apart(_check_nodes, home, running, wanted, names, stopped, timeout_s)
+    try:
+        return apart(_check_nodes, home, running, wanted, names, stopped, timeout_s)
+    except UserError as problem:  # such as the end of the throwaway process
+        raise Refused(f"nothing was changed: the new code has failed on the state of a group: {problem}") from None
 
 
 def _check_nodes(
@@ -114,11 +117,11 @@ class MachineTrial:
     def run(self, peer: str, state: LentState) -> None:
         """Raise `Refused` unless the new code can take over the state of `peer`."""
         with self._refusing(f"cannot restore the snapshot of {peer}"):
-            restored = self._restored(state.present)
+            expected = _marks_of(self._restored(state.present)) if state.present else None
             replayed = self._restored(state.stored)
         with self._refusing(f"cannot apply the log of {peer}"):
             index = _replay(replayed, state).first_difference(state.results)
-            is_alike = not state.present or _are_alike(replayed, restored)
+            is_alike = expected is None or not expected.isdisjoint(_marks_of(replayed))
         if index is not None or not is_alike:
             finding = "reaches another state from the log" if index is None else f"gives other answers to entry {index}"
             raise Refused(
@@ -183,9 +186,6 @@ def _replay(sessions: Sessions, state: LentState) -> EntryResults:
     return results
 
 
-def _are_alike(one: Sessions, other: Sessions) -> bool:
-    """Return whether two machines have the same state. Equal attributes suffice, since a digest may be unstable."""
-    if one.guard.digest() == other.guard.digest():
-        return True
-    mark = fingerprint(one.machine)
-    return mark is not None and mark == fingerprint(other.machine)
+def _marks_of(sessions: Sessions) -> set[int]:
+    """Return the digest and any fingerprint of a machine. Equal states share one, even if the digest is unstable."""
+    return {each for each in (sessions.guard.digest(), fingerprint(sessions.machine)) if each is not None}

@@ -50,7 +50,11 @@ def release_lines(home: Home, running: Topology, reports: Mapping[str, CodeRepor
     elif latest.outcome != DONE:
         because = f" ({latest.because})" if latest.because else ""
         yield f"release {latest.number} has stopped halfway{because}; {way_on(latest)}"
-    names = {name for files in changed_files_of(running.processes, reports).values() for name in files}
+    changed = changed_files_of(running.processes, reports)
+    behind = [name for each in running.processes if changed[each.name] for name in each.instance_names]
+    if behind and latest.outcome != DONE:
+        yield f"other code than that of the files runs in {listing(behind)}"
+    names = {name for files in changed.values() for name in files}
     differing = []
     for process in {each.code: each for each in running.processes}.values():
         try:
