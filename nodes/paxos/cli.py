@@ -135,11 +135,7 @@ def reconfigure(
 @app.command()
 def snapshot(peer: SnapshotArgument, flags: PaxosFlags = ONLY) -> None:
     """Make a peer write a snapshot now, and shorten its log."""
-
-    async def work(client: TopologyClient) -> None:
-        await take_snapshots(await _admin(client, flags), peer, client)
-
-    _run(work, flags)
+    _run(partial(take_snapshots, PaxosAdmin, peer), flags)
 
 
 @app.command()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import msgspec
@@ -170,7 +171,9 @@ def remove(peer: PeerArgument, flags: RaftFlags = ONLY) -> None:
 @app.command()
 def snapshot(peer: SnapshotArgument, flags: RaftFlags = ONLY) -> None:
     """Make a peer write a snapshot now, and shorten its log."""
-    _run(lambda operator, client: take_snapshots(operator, peer, client), flags, peer)
+    from zactor.cli.client import run  # not needed for help
+
+    run(partial(take_snapshots, RaftAdmin, peer), flags.topology, flags.folder)
 
 
 @app.command()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeAlias, TypeVar
 import typer
 
 from zactor.cli.common import print_json, print_table
-from zactor.errors import Failure, Refused
+from zactor.errors import Failure, Refused, UserError
 from zactor.message import Ref
 from zactor.plugins import registry
 from zactor.replication.admin import STATUS_S, GroupAdmin, is_silence
@@ -120,13 +120,17 @@ def report_troubles(
     return is_led and not any(machine_states)
 
 
-async def take_snapshots(admin: GroupAdmin[Any], word: str, client: TopologyClient) -> None:
-    """Make the peer `word`, or each peer of the node `word`, write a snapshot, and report how far that goes."""
-    node = client.topology.nodes.get(word)
-    for name in [word] if node is None else node.instances():
-        peer = client.ref(name)
+async def take_snapshots(kind: type[GroupAdmin[Any]], word: str, client: TopologyClient) -> None:
+    """Make the peer `word`, or each peer of the node `word`, write a snapshot. A peer may be of a user's subclass."""
+    node = client.topology.nodes.get(word.partition("/")[0])
+    plugin = kind.status_query.wire.partition(".")[0]
+    if node is not None and node.group_plugin != plugin:
+        raise UserError(f"{node.name} is of kind {node.kind}, which is no peer of a {plugin} group")
+    peers = [client.ref(name) for name in (node.instances() if node is not None and node.name == word else [word])]
+    admin = await connected(kind, client, peers)
+    for peer in peers:
         await admin.check_answers(peer)
-        typer.echo(f"{name}: a snapshot up to index {await admin.snapshot(peer)}")
+        typer.echo(f"{peer.name}: a snapshot up to index {await admin.snapshot(peer)}")
 
 
 async def repair_peer(admin: GroupAdmin[Any], peer: str, *, yes: bool) -> bool:

@@ -16,15 +16,15 @@ from nodes.raft.members import NOT_NOW, Members
 from nodes.raft.messages import AddPeer, Progressed, RaftStatus, RemovePeer, Status, TakeSnapshotNow, Transfer
 from nodes.raft.transfers import CANNOT_LEAD
 from tests.nodes.raft.disks import Done, run
-from zactor.errors import ActorStopped, Failure, Refused
+from zactor.errors import ActorStopped, Failure, Refused, UserError
 from zactor.message import Message, Ref
 from zactor.replication.admin import AWAY_S
 from zactor.replication.messages import Survived, Unavailable
-from zactor.topology.model import Instance, NodeSpec
+from zactor.topology.model import READ_LOG, Instance, NodeSpec
 
 A, B, C = NODES = ("kv/0", "kv/1", "kv/2")
 THREE = Members(NODES)
-KV = NodeSpec("kv", cli.KIND, 3, {}, {}, None)
+KV = NodeSpec("kv", cli.KIND, 3, {}, {}, None, handles=(READ_LOG, Status.wire))
 DOWN = ActorStopped("it is down")
 
 
@@ -228,11 +228,19 @@ def test_the_log_is_listed_for_the_named_peers(call, monkeypatch, peers, listed)
 
 
 @pytest.mark.parametrize(("word", "peers"), [(C, [C]), ("kv", NODES)])
-def test_a_snapshot_is_asked_of_the_named_peers_whose_name_also_chooses_the_group(client, call, word, peers):
+def test_a_snapshot_is_asked_of_the_named_peers_in_any_group(client, call, word, peers):
     client.answers = [7]
+    client.replicas = None  # no group is looked up
 
     assert call(cli.snapshot, word) == (0, [f"{each}: a snapshot up to index 7" for each in peers], "")
-    assert (client.asked, client.candidates[1]) == ([(each, TakeSnapshotNow()) for each in peers], "kv")
+    assert client.asked == [(each, TakeSnapshotNow()) for each in peers]
+
+
+def test_no_snapshot_is_asked_of_another_kind(client):
+    client.topology.nodes["web"] = NodeSpec("web", "hello.greeter", None, {}, {}, None)
+
+    with pytest.raises(UserError, match="no peer of a raft group"):
+        cli.snapshot("web")
 
 
 @pytest.mark.parametrize("command", [cli.add, cli.snapshot, cli.recover])
