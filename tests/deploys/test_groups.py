@@ -49,11 +49,13 @@ class Meter:
 TIMES = "heartbeat: 100ms, election_timeout: 1s"
 SETTINGS = f'settings: {{machine: "./meter.py:Meter", {TIMES}}}'
 LINKS = "links: {acceptors: acceptor, peers: meter}"
+HOSTS = ", ".join(f"{name}: {{address: 127.0.0.{number}, folder: BASE/{name}}}" for number, name in enumerate("abc", 1))
 NODES = {
     "raft": f"meter: {{kind: raft.peer, replicas: 3, {SETTINGS}}}",
     "paxos": f"meter: {{kind: paxos.peer, replicas: 3, {SETTINGS}}}",
     "roles": f"meter: {{kind: paxos.proposer, replicas: 2, {LINKS}, {SETTINGS}}}\n"
     f"  acceptor: {{kind: paxos.acceptor, replicas: 3, {LINKS}, settings: {{{TIMES}}}}}",
+    "hosts": f"meter: {{kind: raft.peer, replicas: 3, hosts: [a, b, c], {SETTINGS}}}\nhosts: {{{HOSTS}}}",
     "alone": f"meter: {{kind: raft.peer, replicas: 1, {SETTINGS}}}",
     "shared": f"meter: {{kind: raft.peer, replicas: 3, {SETTINGS}}}\nprocesses: {{all: {{nodes: [meter]}}}}",
 }
@@ -61,10 +63,14 @@ NEW_FORM = ('[b"%d"', '[b"count=%d"', "first", "second")
 TOLERANT = ("join(parts))", 'join(parts).removeprefix(b"count="))')
 
 
+def topology_of(project: Project, kind: str) -> str:
+    return f"name: meter\nnodes:\n  {NODES[kind]}\n".replace("BASE", str(project.place.base))
+
+
 @contextmanager
 def running(kind: str, source: str = METER) -> Iterator[Project]:
-    topology = f"name: meter\nnodes:\n  {NODES[kind]}\n"
-    with project_with("meter", {"meter.py": source, "topology.yaml": topology}) as project:
+    with project_with("meter", {"meter.py": source}) as project:
+        project.write({"topology.yaml": topology_of(project, kind)})
         project.zactor("up -d")
         yield project
 
@@ -131,6 +137,7 @@ def test_a_deploy_stops_at_the_first_peer_that_answers_differently(kind: str) ->
         assert len(project.pids().items() - before.items()) == 1
         assert submit(project) == b"first 1"
         until(lambda: "the peers run different code" in project.zactor("ps").out)
+        assert "other code than that of the files runs in meter/" in project.zactor("ps").out
         project.zactor("up --back")
         until(lambda: "WARNING" not in project.zactor("ps").out)
 
@@ -197,17 +204,18 @@ def test_a_version_and_settings_of_a_typed_machine_are_tried_and_in_force_when_t
         assert project.ask("meter read") == [9, 8]
 
 
-def test_the_machine_of_an_installed_package_is_deployed() -> None:
+@pytest.mark.parametrize("kind", ["alone", "hosts"])
+def test_the_machine_of_an_installed_package_is_deployed(kind: str) -> None:
     files = {
-        "topology.yaml": "name: meter\nnodes:\n  meter: {kind: raft.peer, settings: {machine: meters.meter}}\n",
         "../site-packages/meters.py": METER,
         "../site-packages/meters-1.0.dist-info/METADATA": "Name: meters\nVersion: 1.0\n",
         "../site-packages/meters-1.0.dist-info/entry_points.txt": "[zactor.machines]\nmeters.meter = meters:Meter\n",
     }
     with project_with("meter", files) as project:
+        project.write({"topology.yaml": topology_of(project, kind).replace("./meter.py:Meter", "meters.meter")})
         project.place.environment["PYTHONPATH"] = str(project.folder.parent / "site-packages")
         project.zactor("up -d")
         project.edit("../site-packages/meters.py", "first", "second")
 
-        assert "~ meter: new code in meters.py" in project.zactor("up --code").out
+        assert "~ meter/0: new code in meters.py" in project.zactor("up --code").out
         assert submit(project) == b"second 0"

@@ -51,7 +51,17 @@ def test_a_letter_needs_its_own_right_for_its_own_node(kind: str, ask: Any, righ
             assert "does not let you" in objection(key_with(ALL), written, ask, target)
 
 
-@pytest.mark.parametrize("kind", ["zactor.RecoverShards", "zactor.StepAside", f"{BUILT_IN}OfALaterVersion"])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        "zactor.RecoverShards",
+        "zactor.StepAside",
+        "zactor.MayRestart",
+        "replication.LendState",
+        "replication.ReadLoan",
+        f"{BUILT_IN}OfALaterVersion",
+    ],
+)
 def test_no_right_covers_the_messages_of_operators(kind: str) -> None:
     for written in (kind, f"{kind}#layout"):
         for ask in (ASK, None):

@@ -7,14 +7,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.launchers.story import life
 from tests.launchers.virtual_runs import EVENTS, HOSTS, SCRIPT, VirtualRun, built, node, now_s, virtual
 from zactor.errors import Refused, Unhandled, UserError
 from zactor.launchers.resizer import STOPPED, Resizer
 from zactor.launchers.rolling import to_empty
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict
-from zactor.topology.model import Host, Topology
+from zactor.replication.resizing import LetGo, MayGo, PeerStanding, ResizeVerdict
+from zactor.topology.model import READ_LOG, Host, Topology
 from zactor.topology.resizes import Resize
 
 YES, NO, WAIT, PASS = (ResizeVerdict(word, word) for word in ("yes", "no", "wait", "pass"))
@@ -188,6 +189,69 @@ async def test_no_actor_is_let_go_unless_its_successor_runs_and_is_taken_in(tmp_
 
             assert set(outcome.failed) == {"old", "new"}
             assert not any(event.startswith(("LetGo", "stop")) for event in EVENTS)
+
+
+# --- the peers of a group
+PEERS = ["g/0", "g/1", "g/2"]
+
+
+def group(version: int = 1, count: int = 3, shared: tuple[str, ...] = ()) -> Topology:
+    peers = node("g", count, settings={"version": version}, handles=(READ_LOG, "raft.Status"))
+    return built(replace(peers, links={"peers": ("g",)}), shared=shared)
+
+
+async def renewed_group(story: VirtualRun, how: str) -> Any:
+    if how == "restart":
+        return await story.run.restart_nodes(PEERS, "again", 5)
+    return await story.run.change(group(2), unseen, 5)
+
+
+def restarts() -> list[str]:
+    return [event for event in EVENTS if event.startswith(("stop", "start"))]
+
+
+@pytest.mark.parametrize("how", ["restart", "up"])
+@virtual
+async def test_an_unfit_peer_restarts_first_and_the_leader_last(tmp_path: Path, how: str) -> None:
+    async with VirtualRun(tmp_path, group()) as story:
+        SCRIPT["MayRestart g/0"] = [PeerStanding("yes", leads=True)]
+        SCRIPT["MayRestart g/1"] = [PeerStanding("yes")]
+        SCRIPT["MayRestart g/2"] = [PeerStanding("no", is_unfit=True), PASS, WAIT, YES]
+
+        assert (await renewed_group(story, how)).failed == {}
+        assert restarts() == [f"{step} {name}" for name in reversed(PEERS) for step in ("stop", "start")]
+        assert EVENTS.index("start g/1") < EVENTS.index("MayRestart g/0 g/0") < EVENTS.index("stop g/0")
+
+
+@pytest.mark.parametrize("how", ["restart", "up"])
+@pytest.mark.parametrize("answer", [NO, WAIT, PASS], ids=["halts", "stays behind", "is silent"])
+@virtual
+async def test_no_peer_restarts_after_one_that_does_not_catch_up(tmp_path: Path, how: str, answer: Any) -> None:
+    async with VirtualRun(tmp_path, group()) as story:
+        SCRIPT["MayRestart g/0"] = [YES, YES, YES, answer]
+
+        outcome = await renewed_group(story, how)
+
+        assert (restarts(), set(outcome.failed), outcome.late) == (["stop g/0", "start g/0"], {*PEERS}, answer != NO)
+        assert outcome.failed["g/0"] == f"it has started, but {answer.text}"
+
+
+@pytest.mark.parametrize("how", ["restart", "up"])
+@virtual
+async def test_peers_without_a_leader_restart_together_and_fail_if_they_halt_again(tmp_path: Path, how: str) -> None:
+    async with VirtualRun(tmp_path, group()) as story:
+        for name, answer in zip(PEERS, (YES, PASS, NO), strict=True):
+            SCRIPT[f"MayRestart {name}"] = [PeerStanding("no", is_leaderless=True, is_unfit=True), answer]
+
+        assert set((await renewed_group(story, how)).failed) == {"g/2"}
+        assert [event.split()[0] for event in restarts()] == ["stop"] * 3 + ["start"] * 3
+
+
+@pytest.mark.parametrize(("small", "count"), [(group(), 3), (group(count=2), 0), (group(shared=("g/0", "g/1")), 0)])
+@virtual
+async def test_only_a_group_of_three_processes_takes_turns(tmp_path: Path, small: Topology, count: int) -> None:
+    async with VirtualRun(tmp_path, small) as story:
+        assert len(story.run.turns(PEERS, small)) == count
 
 
 # --- the questions

@@ -94,6 +94,9 @@ def restart(
     messages of other nodes. If one node fails a check, no node is restarted. env_file and secrets are read again. If
     other nodes keep running in the same process, a node restarts inside that process, with the old environment. That is
     refused if the code of the process has changed.
+
+    The peers of a Raft or Paxos group restart one at a time, the leader last. Their state machine must first take over
+    a copy of a peer's snapshot and log. The command fails at the first peer that does not catch up.
     """
     if is_changed and nodes:
         raise UserError("give either node names or --changed, but not both")
