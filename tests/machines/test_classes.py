@@ -23,7 +23,7 @@ class Ping(Message[None]):
     pass
 
 
-NAMES = {each.__name__: each for each in (Machine, Ping, Ref, Secret, StoreV1, method, on, query)}
+NAMES = {each.__name__: each for each in (Machine, Ping, Ref, StoreV1, method, on, query)}
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ NAMES = {each.__name__: each for each in (Machine, Ping, Ref, Secret, StoreV1, m
         ("Machine", "@method\n def upgrade(self) -> None: ...", "has `upgrade`, which would never run"),
         ("Machine", "@method\n def end_session(self) -> None: ...", "zactor already uses that name"),
         ("Machine", "other: Ref[Ping]", "a machine sends nothing"),
-        ("Machine", "password: Secret", "its settings are written into the log"),
+        ("Machine", "__slots__ = ('total',)", "whose values no snapshot would have"),
         ("Machine", "entry = 0", "declares `entry`"),
         ("Machine", "version = 2\n def upgrade(self, version): ...", "write version=2 in its `class` line"),
         ("Machine", "async def end_session(self, session): ...", "would never run"),
@@ -56,6 +56,7 @@ def test_a_wrong_class_is_refused_when_it_is_defined(line, body, error):
     ("body", "error"),
     [
         ({"pattern": re.compile("a")}, "Mine.pattern is a part of the state"),
+        ({"content": bytes(5 << 20)}, "Mine begins with over 4 MiB of state"),
         ({"rows": Table()}, "Mine.rows is a part of the state"),
         ({"__init__": lambda self: setattr(self, "at", time.perf_counter_ns())}, "Mine.at begins with another value"),
         ({"__init__": lambda self: 1 / 0}, "Mine.__init__ raised ZeroDivisionError"),
@@ -81,6 +82,18 @@ def test_the_check_of_a_topology_names_a_wrong_setting(machine, settings, error)
 
     assert setting == "machine_settings"
     assert error in text
+
+
+def test_a_setting_that_would_leak_or_be_ignored_is_refused():
+    @dataclass
+    class Vault(StoreV1):
+        password: Secret | None = None
+        limit: int = 1
+
+    with pytest.raises(UserError, match="would be written into the log"):
+        new_machine(Vault, {"password": "hunter2"})
+    with pytest.raises(UserError, match="it replaces the setting `limit`"):
+        new_machine(Vault, {"limit": 2})
 
 
 class Leases(Machine):
@@ -109,7 +122,7 @@ def test_a_command_has_its_entry_and_settings_are_written_as_in_a_topology():
 
     assert peer.ask(Leases.take("door")) == peer.index
     assert vars(peer.machine) == {"length": 2_000, "holders": {"door": (7, 7_000)}}
-    assert not hasattr(peer.machine, "entry")
+    assert Driven(Leases, peer.snapshot(), length="2us").machine.entry == peer.machine.entry
 
     peer.adapter.end_session(7)
     assert peer.machine.holders == {}

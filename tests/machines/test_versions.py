@@ -137,6 +137,7 @@ def append_and_count(self, key: str, value: str) -> int: ...
         ({"append": method(append_and_count)}, "a type of append has changed"),
         ({"values": None, "texts": {}}, "the attribute texts is new"),
         ({"count": 0}, "the attribute count is new"),
+        ({"__annotations__": {"size_max": int, "name": str}}, "the attribute name is new"),
         ({"version": 2}, "Version 1 runs until all peers have the new code"),
     ],
 )
@@ -144,12 +145,17 @@ def test_an_edit_in_place_is_refused_with_the_way_to_write_it(changes, error):
     Driven(edited(), snapshot_of(StoreV1))
     kind = edited(**changes)
 
-    for start in (lambda: Driven(kind, snapshot_of(StoreV1)), lambda: Driven(kind, []).define(by=Driven(StoreV1))):
+    given = {"name": "a"} if "__annotations__" in changes else {}
+
+    def restore():
+        Driven(kind, snapshot_of(StoreV1), **given)
+
+    for start in (restore, lambda: Driven(kind, [], **given).define(by=Driven(StoreV1))):
         with pytest.raises(UserError, match=r"class Store\(StoreV1, version=2\)") as refusal:
             start()
         assert len(str(refusal.value)) < 280  # a status shows no more
     with pytest.raises(UserError, match=error):
-        Driven(kind, snapshot_of(StoreV1))
+        restore()
 
 
 def test_an_attribute_with_a_stored_value_cannot_go():

@@ -45,12 +45,12 @@ class MachineAdapter(Adapter):
     def __init__(self, kind: type[Machine], settings: dict[str, Any]) -> None:
         self.kind = kind
         self.machine = object.__new__(kind)
+        self.machine.entry = Entry(0, 0, LEADER_SESSION, b"")
         self.wanted = definition_of(kind, settings)
         self.in_force: Definition | None = None
         self._commands: _Methods = {}
         self._queries: _Methods = {}
         self._redefined: list[int] = []
-        self._index = 0  # of the last command
 
     # --- calls
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
@@ -59,13 +59,11 @@ class MachineAdapter(Adapter):
         answers = []
         for entry in entries:
             machine.entry = entry
-            self._index = entry.index
             if entry.session == LEADER_SESSION:
                 self._define(decode_definition(entry.body))
                 answers.append(b"")
             else:
                 answers.append(self._result(entry.body, self._commands))
-        del machine.entry
         return answers
 
     def query(self, body: bytes) -> bytes:
@@ -76,16 +74,17 @@ class MachineAdapter(Adapter):
 
     def _result(self, body: bytes, methods: _Methods) -> bytes:
         """Run a call. Old and new code must give the same bytes, so no text names the class of the machine."""
+        index = self.machine.entry.index
         try:
             codec, function, message = self._read(body, methods)
             answer = function(self.machine, message)
         except Refused as refusal:
-            return encode_failure(self._index, refusal)
+            return encode_failure(index, refusal)
         try:
-            return codec.encode_answer(self._index, answer)
+            return codec.encode_answer(index, answer)
         except (TypeError, ValueError) as problem:  # the method has run to its end, so the state is whole
             lost = MachineFailed(f"{codec.name} has run, but its answer is lost: {problem}")
-            return encode_failure(self._index, lost)
+            return encode_failure(index, lost)
 
     def _read(self, body: bytes, methods: _Methods) -> tuple[CallCodec, Callable[[Machine, Any], Any], Any]:
         """Decode a call of one of these methods. Raises `Refused`."""
@@ -164,7 +163,7 @@ class MachineAdapter(Adapter):
     # --- the state
     def snapshot(self) -> Iterator[bytes]:
         """Yield the state in small parts."""
-        return snapshots.parts_of(vars(self.machine), self.in_force, self._index)
+        return snapshots.parts_of(vars(self.machine), self.in_force, self.machine.entry)
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Replace the state. Raises `UserError` if the code cannot act as the version that wrote the snapshot."""
@@ -181,7 +180,7 @@ class MachineAdapter(Adapter):
             running = running_class(self.kind, definition, attributes)
         self.machine.__class__ = running
         self.machine.__dict__ = attributes
-        self._index = closing.index
+        self.machine.entry = closing.entry
         self._go_by(definition)
 
     def _reader(self, shapes: Shapes, version: int) -> Any:

@@ -15,12 +15,15 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.kernel.formats.layouts import layout_of
+from zactor.kernel.formats.layouts import answer_layout, layout_of
 from zactor.kernel.formats.machine_calls import level_of
 from zactor.machines.machine import Machine, class_of_version, description_of, first_attributes
 from zactor.message import encode
+from zactor.replication.messages import BODY_SIZE_MAX
 from zactor.system.checksum import crc32c
 from zactor.values.comparing import same
+from zactor.values.secret import holds_secret
+from zactor.values.shapes import type_text
 from zactor.values.stored import Unkeepable, dumps, loads
 
 
@@ -46,7 +49,12 @@ decode_definition = msgspec.msgpack.Decoder(Definition).decode
 
 def definition_of(kind: type[Machine], settings: dict[str, Any]) -> Definition:
     """Return the definition that a peer with this class and these converted settings wants. Raises `UserError`."""
+    for name, value in settings.items():
+        if holds_secret(value):
+            raise UserError(f"the setting {name} of {kind.__name__} is a secret, and would be written into the log")
     attributes = _encoded_attributes(kind, settings)
+    if sum(map(len, attributes.values())) > BODY_SIZE_MAX:
+        raise UserError(f"{kind.__name__} begins with over {BODY_SIZE_MAX >> 20} MiB of state; fill it by commands")
     for name, again in _encoded_attributes(kind, settings).items():
         if again != attributes.get(name):
             raise UserError(f"{kind.__name__}.{name} begins with another value each time, so the peers would differ")
@@ -70,12 +78,13 @@ def _encoded_attributes(kind: type[Machine], settings: dict[str, Any]) -> dict[s
 
 
 def _commands_of(kind: type[Machine]) -> dict[str, str]:
-    messages = {name: handler.message for name, handler in sorted(kind.__zactor_calls__.items())}
-    return {
-        name: layout_of(each).mark + layout_of(each.answer).mark
-        for name, each in messages.items()
-        if not level_of(each)
-    }
+    commands = {}
+    for name, handler in sorted(kind.__zactor_calls__.items()):
+        if not level_of(handler.message):
+            of_answer = answer_layout(handler.message)
+            answer = type_text(handler.message.answer) if of_answer is None else of_answer.mark
+            commands[name] = f"{layout_of(handler.message).mark} {answer}"
+    return commands
 
 
 def running_class(kind: type[Machine], definition: Definition, held: Collection[str] = ()) -> type[Machine]:
@@ -93,7 +102,7 @@ def running_class(kind: type[Machine], definition: Definition, held: Collection[
             f"{has}. Version {version} runs until all peers have the new code: {new_version(kind, version)}"
         )
     commands = _commands_of(running)
-    declared = first_attributes(running, _settings_in(definition)).keys()
+    declared = first_attributes(running, _required_settings(running, definition)) | description_of(running).settings
     changes = [
         *(f"the command {name} is gone" for name in definition.commands if name not in commands),
         *(
@@ -116,8 +125,10 @@ def new_version(kind: type[Machine], version: int) -> str:
     return f"keep that version as it was, under the name {old}, and write the change in `{new}`"
 
 
-def _settings_in(definition: Definition) -> dict[str, Any]:
-    return {name: loads(definition.attributes[name]) for name in definition.settings}
+def _required_settings(kind: type[Machine], definition: Definition) -> dict[str, Any]:
+    """Return the definition's values of the settings without a default, which an `__init__` may read."""
+    required = (name for name, each in description_of(kind).settings.items() if each.default is msgspec.UNSET)
+    return {name: loads(definition.attributes[name]) for name in required if name in definition.attributes}
 
 
 def put_in_force(machine: Machine, kind: type[Machine], old: Definition | None, new: Definition) -> None:

@@ -100,10 +100,8 @@ def _plainer_of(kind: Any) -> Callable[[Any], Any]:
         return _unordered
     if issubclass(kind, msgspec.Struct):
         return msgspec.structs.astuple
-    if dataclasses.is_dataclass(kind) and (names := field_names(kind)):
-        return operator.attrgetter(*names)
-    if field_names(kind):
-        return fields_in
+    if names := field_names(kind):
+        return operator.attrgetter(*names) if dataclasses.is_dataclass(kind) else fields_in
     return list if kind is deque else dumps
 
 

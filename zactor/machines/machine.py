@@ -18,10 +18,10 @@ from zactor.kernel.formats.machine_calls import level_of
 from zactor.replication.messages import Level
 from zactor.replication.statemachine import Entry
 from zactor.values.class_options import unknown_option
+from zactor.values.comparing import same
 from zactor.values.copying import copied
 from zactor.values.durations import with_durations
 from zactor.values.hints import written_annotations
-from zactor.values.secret import holds_secret
 
 if TYPE_CHECKING:
     from zactor.classes.method_messages import Method, MethodDecorator
@@ -48,7 +48,7 @@ class Machine:
     The attributes are the state, and may hold any value that a message can hold. An attribute with an annotation is
     also a setting, which a topology gives in `machine_settings`. Each peer runs each command (`@method`), so a command
     may depend only on its arguments, on the attributes, and on `self.entry`. That `Entry` has the command's
-    `index`, its `time_ns` and the client's `session`.
+    `index`, its `time_ns` and the client's `session`. In a query and in `end_session`, it is the last command.
 
     A command may raise `Refused`. That undoes nothing, so check before you change the state. Any other exception halts
     the peer.
@@ -145,6 +145,9 @@ def first_attributes(kind: type[Machine], settings: dict[str, Any]) -> dict[str,
     machine = kind.__new__(kind)
     vars(machine).update(copied(settings, shares_handles=True))
     machine.__init__()  # type: ignore[misc]
+    for name in settings:
+        if not same(vars(machine).get(name), settings[name]):
+            raise TypeError(f"it replaces the setting `{name}`; remove that assignment, or @dataclass")
     return vars(machine)
 
 
@@ -198,9 +201,8 @@ def _check_declarations(kind: type[Machine]) -> None:
     where = f"{place_of_class(kind)}: {kind.__name__}"
     for name in (*about.links, *about.topics):
         raise TypeError(f"{where} has the link `{name}`, but a machine sends nothing; let an actor beside it do that")
-    for name, setting in about.settings.items():
-        if holds_secret(setting.type):
-            raise TypeError(f"{where} has the secret setting `{name}`, but its settings are written into the log")
+    if any(vars(owner).get("__slots__") for owner in classes_of(kind)):
+        raise TypeError(f"{where} has __slots__, whose values no snapshot would have; remove them")
     if any("entry" in vars(owner) or "entry" in written_annotations(owner) for owner in classes_of(kind)):
         raise TypeError(f"{where} declares `entry`, which is the command that is being applied; choose another name")
     for hook in (kind.__init__, kind.upgrade, kind.end_session):

@@ -17,6 +17,7 @@ import msgspec
 
 from zactor.machines.definitions import Definition
 from zactor.message import encode
+from zactor.replication.statemachine import Entry
 from zactor.values.changes import Shapes, shapes_of
 from zactor.values.stored import ValueWriter, packed_other
 
@@ -40,10 +41,10 @@ class _Slice(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Closing(msgspec.Struct, frozen=True):
-    """The last record: the definition in force, the index of the last command, and the shapes of the classes."""
+    """The last record: the definition in force, the last command, and the shapes of the classes."""
 
     definition: Definition | None
-    index: int
+    entry: Entry
     shapes: Shapes
 
 
@@ -78,12 +79,12 @@ class _SlicingWriter(ValueWriter):
         return super()._packed(value)
 
 
-def parts_of(attributes: dict[str, Any], definition: Definition | None, index: int) -> Iterator[bytes]:
+def parts_of(attributes: dict[str, Any], definition: Definition | None, entry: Entry) -> Iterator[bytes]:
     """Yield the parts of a snapshot. Raises `Unkeepable`."""
     writer = _SlicingWriter()
     for record in writer.records(0, attributes):
         yield from _cut(record)
-    yield from _cut(encode(Closing(definition, index, shapes_of(writer.classes))))
+    yield from _cut(encode(Closing(definition, entry, shapes_of(writer.classes))))
 
 
 def _cut(record: bytes) -> Iterator[bytes]:
