@@ -188,3 +188,17 @@ def test_a_tell_whose_handler_hangs_is_still_running(tmp_path):
     traces = run.traces(is_trial=True)
 
     assert fates(run.read(traces.last_of("Work"), traces)) == ["running"]
+
+
+def test_a_tell_is_not_called_handled_if_the_log_that_would_show_its_failure_is_gone(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    for _ in range(2):
+        run.client.say("a", Work(plan=Plan("a")))
+        run.virtual.run(seconds=1)
+    stamp = run.virtual.processes["p"].wall_ns() - 1500 * 10**6
+    (tmp_path / "p.older.jsonl").write_bytes(msgspec.json.encode({"hlc": stamp, "event": "log_rotated"}) + b"\n")
+
+    messages = RunFolder(tmp_path).messages
+
+    assert [each.outcome for each in requests_in(run.traces())] == ["unknown", "ok"]
+    assert [messages.ending_of(row).outcome for row in range(2)] == ["unknown", "handled"]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Container, Iterable, Iterator
+from typing import NamedTuple
 
 from zactor.debug.blame import TIMEOUTS, batch_size, is_in_hook
 from zactor.debug.formatting import unwrap
@@ -32,6 +33,14 @@ DUE = f"{BUILT_IN}Due"
 """The wire name of a durable actor's timer whose recording has only the name of the message."""
 
 
+class _Attempt(NamedTuple):
+    """A router's attempt: either of its sightings, that of its sender, and that of its receiver."""
+
+    seen: Sighting
+    sent: Sighting | None
+    got: Sighting | None
+
+
 class MessageJoin:
     """Makes the messages of a run from their sightings. `logged` has the events that name a message, by its id."""
 
@@ -48,7 +57,7 @@ class MessageJoin:
     @property
     def dead_roots(self) -> set[int]:
         """The roots of the dead letters that the log names."""
-        return {parse_id(event["root"]) for event in self._traces.logged("dead_letter") if "target" in event}
+        return {parse_id(event["root"]) for event in self._traces.logged("dead_letter") if "root" in event}
 
     def messages(self, sightings: Iterable[Sighting], roots: Container[int] = ()) -> list[RunMessage]:
         """Return the messages of some sightings, and the dead letters of some `roots` that only the log has.
@@ -65,10 +74,10 @@ class MessageJoin:
                 side[key] = seen
         found = []
         routed: dict[int, Sighting] = {}
-        attempts: dict[int, list[tuple[Sighting | None, Sighting | None]]] = {}
+        attempts: dict[int, list[_Attempt]] = {}
         for key, seen in (senders | receivers).items():
             if seen.row.flags & rows.ATTEMPT:
-                attempts.setdefault(seen.row.cause, []).append((senders.get(key), receivers.get(key)))
+                attempts.setdefault(seen.row.cause, []).append(_Attempt(seen, senders.get(key), receivers.get(key)))
             elif seen.row.flags & rows.FOR_ENTITY:
                 routed[seen.row.id] = seen
             else:
@@ -101,29 +110,22 @@ class MessageJoin:
             message.body = None
         return message
 
-    def _to_entity(
-        self, number: int, routed: Sighting | None, attempts: list[tuple[Sighting | None, Sighting | None]]
-    ) -> RunMessage:
+    def _to_entity(self, number: int, routed: Sighting | None, attempts: list[_Attempt]) -> RunMessage:
         """Return a message to an entity. Clients are not recorded, so theirs are known only from the attempts."""
-        ends = sorted(((got or sent, sent, got) for sent, got in attempts), key=lambda each: each[0].row.id)  # type: ignore[union-attr]
-        tries = tuple(self._decided(self._described(seen), sent, got) for seen, sent, got in ends if seen)
-        first = ends[0][0] if ends else routed
-        assert first is not None
+        attempts.sort(key=lambda each: each.seen.row.id)
+        tries = tuple(self._decided(self._described(seen), sent, got) for seen, sent, got in attempts)
+        first = routed or attempts[0].seen
         message = self._described(first)
         message.id = number
         message.tries = tries
         if routed is None:
             message.cause = 0 if number == message.root else message.root
             message.target = message.target.partition("/")[0] + first.scan.names[first.row.place]
-        else:
-            own = self._described(routed)
-            message.cause = own.cause
-            message.target = own.target
-            message.is_ask = own.is_ask
-            message.is_awaited = own.is_awaited
-            message.is_stream = own.is_stream
-        got = next((got for _, _, got in reversed(ends) if got), None)
-        self._decided(message, routed, got, ends[-1][1] if ends else None)
+        elif tries:  # only a frame has the mark of the layout, and the whole of a large body
+            message.kind = tries[0].kind
+            message.body = tries[0].body
+        got = next((each.got for each in reversed(attempts) if each.got), None)
+        self._decided(message, routed, got, attempts[-1].sent if attempts else None)
         if routed is None:
             message.start_ns = message.sent_ns = tries[0].start_ns
         return message
@@ -131,7 +133,7 @@ class MessageJoin:
     def _dead_letters(self, roots: Container[int]) -> Iterator[RunMessage]:
         trial = self._traces.trial
         for event in self._traces.logged("dead_letter") if roots else ():
-            if "target" in event and (root := parse_id(event["root"])) in roots:
+            if "root" in event and (root := parse_id(event["root"])) in roots:
                 cause = parse_id(event["cause"]) if event.get("cause") else 0
                 message = RunMessage(
                     parse_id(event["id"]), cause, root, event["message"], event["sender"], event["target"]
@@ -220,9 +222,8 @@ class MessageJoin:
         for seen in views:
             if seen.row.answer:
                 facts.stage = "answered"
-                if seen.row.flags & rows.LEFT or not self._traces.is_switched_off(
-                    message.target
-                ):  # else no time is known
+                is_timed = seen.row.flags & rows.LEFT or not self._traces.is_switched_off(message.target)
+                if is_timed:
                     message.end_ns = message.answered_ns = seen.scan.clock(seen.row.settled or seen.row.answered)
                 message.answer_body = None if facts.is_kept else seen.answer
                 if seen.error is not None:
@@ -254,10 +255,8 @@ class MessageJoin:
         if (message.is_ask or facts.goes_on) and message.end_ns is None and sent.scan.end is not None:
             message.end_ns = sent.scan.end.at_ns
         if facts.crash and not message.is_ask:
-            message.end_ns = self._crash_ns(message)
-
-    def _crash_ns(self, message: RunMessage) -> int:
-        return max(time_ns(event) for each in (message, *message.tries) for event in self.logged.get(each.id, ()))
+            ids = (each.id for each in (message, *message.tries))
+            message.end_ns = max(time_ns(event) for number in ids for event in self.logged.get(number, ()))
 
     def _add_progress(self, message: RunMessage, facts: MessageFacts, got: Sighting) -> None:
         """Add how far a message without a good answer has got at its receiver, and what has become of that process."""
@@ -271,6 +270,8 @@ class MessageJoin:
                 message.end_ns = scan.clock(ended)
             if stage == "returned" and not scan.has_times:
                 facts.gap = OLDER
+            elif stage == "returned" and scan.clock(row.handled) < self._traces.times.logged_since_ns(scan.process):
+                facts.gap = f"only the log of {scan.process} could show a failure, and it lacks that time"
         elif self._traces.is_switched_off(scan.names[row.target]):
             facts.gap = f"{message.target} has `record: off`"
         elif row.flags & rows.UNSURE:

@@ -14,7 +14,7 @@ import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug.clocks import Column, RecordedClock
-from zactor.debug.coverage import UNDER_WAY_NS
+from zactor.debug.coverage import FOREVER_NS, UNDER_WAY_NS
 from zactor.debug.envelopes import form_of
 from zactor.debug.formatting import Fields, unwrap, wire_of
 from zactor.debug.join import MessageJoin
@@ -214,22 +214,22 @@ class Messages:
         unheard = np.flatnonzero((flags & (FAR | ASK) == FAR | ASK) & (self.settled == 0))
         stamps, times_left = map(self._fields(self._main[unheard]), ("stamp", "time_left"))
         found[unheard] |= self.answered[unheard] - np.minimum(self.sent[unheard], stamps) >= times_left - ROUNDING_NS
-        for file, scan in enumerate(self._scans):
-            if not scan.has_times:
-                found |= (self._starts[file] <= self._main) & (self._main < self._starts[file + 1])
+        for file, scan in enumerate(self._scans):  # a tell needs the end of its turn, and the log
+            if since_ns := self._traces.times.logged_since_ns(scan.process) if scan.has_times else FOREVER_NS:
+                is_own = (self._starts[file] <= self._main) & (self._main < self._starts[file + 1])
+                found |= is_own & (self.handled < since_ns) & (flags & ASK == 0)
         return found
 
     def _store_fates(self, rows: Column) -> None:
-        """Join the messages in some rows. Of tells with equal facts that no handler has begun, one stands for all."""
+        """Join the messages in some rows. Of tells with equal facts, one stands for all, unless its handler runs."""
         times = self._traces.times
         borders = [each for gap in times.all_gaps() for each in (gap.since_ns - UNDER_WAY_NS, gap.until_ns)]
         borders += {times.restarted_ns(scan.process) for scan in self._scans}
         periods = np.sort(np.array(borders, "i8")).searchsorted(self._fields(self._main[rows])("framed"), "right")
         files = self._starts.searchsorted(self._main[rows], "right")
         kinds = ((files * len(self.names) + self.target[rows]) * (len(borders) + 1) + periods) * FOR_ENTITY * 2
-        is_alike = (
-            (self.flags[rows] & (ASK | FOR_ENTITY) == 0) & (self.handled[rows] == 0) & (self._traces.trial is None)
-        )
+        is_running = (self.flags[rows] & OPEN != 0) & (self.handled[rows] != 0)
+        is_alike = (self.flags[rows] & (ASK | FOR_ENTITY) == 0) & ~is_running & (self._traces.trial is None)
         is_alike &= ~_is_among(self.id[rows], np.fromiter(self._join.logged, "u8"))
         _, firsts, groups = np.unique(np.where(is_alike, kinds + self.flags[rows], -1 - rows), True, True)
         indices = {each: index for index, each in enumerate(self.endings)}
