@@ -7,6 +7,7 @@ those with an error, without an end, near their deadline, or in the log. Any oth
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from typing import Any, NamedTuple
 
@@ -61,8 +62,7 @@ class Messages:
         self._numbers = {name: index for index, name in enumerate(self.names)}
         self.homes: dict[int, str] = {}
         """For the name of an entity: the instance that has served it. Each such instance gives it a name of its own."""
-        field = self._fields()
-        ids, flags, targets, causes = map(field, ("id", "flags", "target", "cause"))
+        ids, flags, targets, causes = _each(self._fields(), ("id", "flags", "target", "cause"))
         self._keys = np.where(flags & ATTEMPT, causes, ids)  # the id of each row's message
         main, left = self._paired(ids, flags, targets)
         self._sorted_ids = ids[main]
@@ -75,7 +75,7 @@ class Messages:
         self.sent = sent[order]
         self.came = came[order]
         self.id, self.flags, self.target, self.cause = (each[main] for each in (ids, flags, targets, causes))
-        self.sender, self.kind, self.handled, self.answered = map(
+        self.sender, self.kind, self.handled, self.answered = _each(
             self._fields(main), ("sender", "kind", "handled", "answered")
         )
         asks = np.flatnonzero(self.flags & ASK)
@@ -288,6 +288,12 @@ class Messages:
                     numbers[kind] = len(self.names)
                     self.names.append(kind)
                 self.kind[row] = numbers[kind]
+
+
+def _each(field: Callable[[str], Column], names: Iterable[str]) -> list[Column]:
+    """Return some columns, which two threads make."""
+    with ThreadPoolExecutor(2) as pool:
+        return list(pool.map(field, names))
 
 
 def _is_among(ids: Column, wanted: Column) -> Column:

@@ -12,6 +12,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, compress, islice, starmap
+from operator import itemgetter
 from typing import Any
 
 from zactor.clocks.hlc import WALL_MASK
@@ -61,11 +62,7 @@ class RootRows:
         search = traces.begin_search()
         segments = _since_first_message(search, root)
         self._scan(segments, {file for file, _ in segments})
-        # A process with a wrong clock may have got its message in a segment that seems to be too old.
-        sent, got = Counter[str](), Counter[str]()
-        for (target, flags), count in Counter(self.fields("target", "flags")).items():
-            (sent if flags & LEFT else got)[target] += count if flags & FAR else 0
-        older = search.back_to(lambda: 0, {traces.process_of(target) for target in sent - got})
+        older = search.back_to(lambda: 0, self._missed()) if any(search.since_ns.values()) else ()
         more = [(file, number) for file, number in older if next(file.places_with(encode(root), number), None)]
         self._scan(segments + more, {file for file, _ in more})
         self.causes: dict[int, int] = dict(self.fields("id", "cause"))
@@ -86,6 +83,13 @@ class RootRows:
             ids = map(scan.table.column("id").__getitem__, indices)
             found += map(scan.sighting, compress(indices, map(wanted.__contains__, ids)))
         return found
+
+    def _missed(self) -> set[str]:
+        """Return the processes that lack a message. With a wrong clock, its segment may only seem to be too old."""
+        sent, got = Counter[str](), Counter[str]()
+        for (target, flags), count in Counter(self.fields("target", "flags")).items():
+            (sent if flags & LEFT else got)[target] += count if flags & FAR else 0
+        return set(map(self._traces.process_of, sent - got))
 
     def _scan(self, segments: list[tuple[EntrySearch, int]], files: set[EntrySearch]) -> None:
         needle = encode(self.root)
@@ -175,16 +179,18 @@ class RequestTree:
             start, end = (find(by_cause, cause, key=causes.__getitem__) for find in (bisect_left, bisect_right))
             waiting += by_cause[start:end]
             wanted.update(by_cause[start:end][: part_max - len(wanted)])
-        labels: dict[int, Label] = {}
         label_of = functools.cache(lambda kind, target, flags: (kind, target, bool(flags & TIMER)))
-        ids = (each for (each,) in rows.fields("id"))
-        labels.update(zip(ids, starmap(label_of, rows.fields("kind", "target", "flags")), strict=True))
+        ids = map(itemgetter(0), rows.fields("id"))
+        labels: dict[int, Label] = dict(
+            zip(ids, starmap(label_of, rows.fields("kind", "target", "flags")), strict=True)
+        )
         self._earlier[oldest] = _ticks_before(oldest, rows, labels)
         for each in wanted:
             labels.pop(each, None)
         for (kind, target, _), count in Counter(labels.values()).items():  # replicas and entities count as their node
             self.left_out[short_name(kind), target.partition(":")[0].partition("/")[0]] += count
-        self.cut_causes = wanted & {causes[each] for each, (_, _, is_timer) in labels.items() if not is_timer}
+        cut = compress(causes, map(wanted.__contains__, causes.values()))
+        self.cut_causes = {causes[each] for each in cut if each in labels and not labels[each][2]}
         return wanted
 
 
