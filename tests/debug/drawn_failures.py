@@ -87,7 +87,7 @@ class FailingRun(Virtual):
         processes = ["p", "q", "r"][: lot.randint(1, 3)]
         self.places = {node: lot.choice(processes) for node in ("a", "b", "c", "stopped")}
         self.steps = []
-        self.deaths = []  # each process with a time
+        self.deaths = []  # each process with the start and the end of its last pass
         self.removed = set()  # the processes that have lost a recording
         self.paused = set()  # the requests during which a process stood still
         self._deadly = self.places["a"]
@@ -187,7 +187,7 @@ class FailingRun(Virtual):
         """End a process in the middle of a handler. Its recording stays as it is now."""
         if world.up:
             world.up = False
-            self.deaths.append((world.process, self.now_ns))
+            self.deaths.append((world.process, self._pass_ns, self.now_ns))
             self.push(self.now_ns + MS, self._restart, world, self._path(world).read_bytes())
 
     def _restart(self, world, recording):
@@ -211,7 +211,7 @@ class FailingRun(Virtual):
             kernel.life.stop("stopped", "drawn")
 
     def _happen(self, process, event):
-        now_ns = self.now_ns
+        self._pass_ns = now_ns = self.now_ns
         if process in self._paused:
             super()._happen(process, event)
         elif self._free_ns.get(process, 0) > now_ns:

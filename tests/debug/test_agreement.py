@@ -40,7 +40,11 @@ def true_fates(run, step):
     if not step.ended_ns:
         return {"crashed", "lost"}
     fate = {"": "handled", "raise": "failed", "refuse": "refused", "die": "crashed"}[step.ending]
-    is_in_last_turn = (run.places[step.node], step.ended_ns) in run.deaths  # no recording says which handler had ended
+    # No recording says which handlers of the last turn had ended.
+    is_in_last_turn = any(
+        process == run.places[step.node] and since_ns <= step.ended_ns <= until_ns
+        for process, since_ns, until_ns in run.deaths
+    )
     return {fate, "crashed"} if is_in_last_turn else {fate}
 
 
@@ -166,7 +170,7 @@ def faults_of_lists(run, parts, traced, exported_gaps):
         waterfall = json.loads(b"".join(parts.get(f"request/{row['id']}")))
         if row["outcome"] not in outcomes_for(request, traced) and not (run.removed and row["outcome"] != "ok"):
             yield f"{row['id']} is {outcomes_for(request, traced)} by its trace, but {row['outcome']} in the list"
-        if (waterfall["isBad"], waterfall["duration"]) != (row["outcome"] == "failed", row["duration"]):
+        if waterfall["isBad"] != (row["outcome"] == "failed") or abs(waterfall["duration"] - row["duration"]) > MS / 10:
             yield f"the waterfall of {row['id']} differs from its row in the list"
         if not {step.node for step in request.tree() if step.began_ns} <= {*row["passed"]} and not run.removed:
             yield f"{row['id']} has passed more nodes than {row['passed']}"

@@ -151,6 +151,19 @@ def test_a_request_ends_when_its_client_stops_waiting(tmp_path, share, is_late):
     assert (listed.span_ns, round(listed.open_ns / DELAY_NS, 1)) == (request.end_ns - request.start_ns, 1)
 
 
+def test_a_request_whose_client_has_left_is_open_until_its_handler_ends(tmp_path):
+    run = PlantedRun(tmp_path, {"a": "p"})
+    ask_within(run, QUICK, DELAY_S / 4)
+    run.client.say("a", Work(plan=Plan("", "sleep", "sleep")))
+    run.virtual.run(seconds=DELAY_S / 8)
+    run.client._cell.kernel.peers.leave()
+    run.virtual.run(seconds=5)
+
+    listed, _ = requests_in(run.traces())
+
+    assert (listed.outcome, round(listed.open_ns / DELAY_NS, 1)) == ("failed", 1)
+
+
 def test_the_deadline_has_run_while_a_request_waited_in_the_socket_of_a_blocked_process(tmp_path):
     run = PlantedRun(tmp_path, {"a": "p"})
     run.work(Plan("a"))

@@ -252,11 +252,11 @@ class MessageJoin:
         if facts.stage == "sent" and not facts.dead_letter:
             unrecorded = f"{message.target or 'its receiver'} is not recorded"
             facts.gap = traces.times.gap_at(process, left_ns, is_over=not facts.goes_on) if process else unrecorded
-        if (message.is_ask or facts.goes_on) and message.end_ns is None and sent.scan.end is not None:
-            message.end_ns = sent.scan.end.at_ns
-        if facts.crash and not message.is_ask:
+        if message.end_ns is None and facts.crash:
             ids = (each.id for each in (message, *message.tries))
             message.end_ns = max(time_ns(event) for number in ids for event in self.logged.get(number, ()))
+        elif message.end_ns is None and (message.is_ask or facts.goes_on) and sent.scan.end is not None:
+            message.end_ns = sent.scan.end.at_ns
 
     def _add_progress(self, message: RunMessage, facts: MessageFacts, got: Sighting) -> None:
         """Add how far a message without a good answer has got at its receiver, and what has become of that process."""
@@ -316,7 +316,9 @@ class MessageJoin:
             if deadline_ns <= end_ns + (ROUNDING_NS if row.flags & rows.CANCELLED else 0):
                 facts.has_expired = True
                 message.end_ns = deadline_ns
-                message.late_ns = max(0, end_ns - deadline_ns)
+                # The answer of a handler that has outlasted its client is in no recording.
+                has_outlasted = row.ended and clock(row.ended) > deadline_ns
+                message.late_ns = max(0, (clock(row.ended) if has_outlasted else end_ns) - deadline_ns)
             facts.may_have_expired = deadline_ns - got.doubt_ns <= end_ns
         if row.answered and message.end_ns is not None and (facts.has_expired or facts.error in TIMEOUTS):
             message.late_ns = max(0, clock(row.answered) - message.end_ns)

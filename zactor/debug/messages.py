@@ -188,7 +188,8 @@ class Messages:
         left[places[places >= 0]] = sent[places >= 0]
         alone = sent[places < 0]
         alone = alone[np.lexsort((targets[alone], ids[alone]))]
-        is_last = (np.diff(ids[alone], append=0) != 0) | (np.diff(targets[alone], append=0) != 0)
+        is_last = np.ones(len(alone), bool)
+        is_last[:-1] = (np.diff(ids[alone]) != 0) | (np.diff(targets[alone]) != 0)
         alone = alone[is_last]  # a frame may have been sent several times
         places = ids[got].searchsorted(ids[alone])
         return np.insert(got, places, alone), np.insert(left, places, alone)
