@@ -88,7 +88,7 @@ PLACES = {
     ("zactor.clocks", "zactor.clocks"): "bounds clock kalman leaps paths status steps",
     ("zactor.contracts", "zactor.contracts"): "inputs model",
     ("zactor.debug", "zactor.debug"): (
-        "changes clocks commands coverage crashes dead_letters diagram_steps diff envelopes log_fields messages"
+        "changes clocks commands coverage crashes dead_letters diagram_steps diff envelopes join log_fields messages"
         " outcome packet_texts process_ends requests run run_message runlog sightings sim_info snapshot_texts"
         " snapshots spans surroundings verdicts watch whatif"
     ),
