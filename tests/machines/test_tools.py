@@ -18,6 +18,7 @@ from tests.machines import seen_tallies
 from tests.machines.seen_tallies import ByteTally, Tally
 from zactor import Actor, Entry, Machine, MachineClient, Replicated, Secret, launch, method
 from zactor.cli.main import run as zactor
+from zactor.debug.attributes import attributes_of, subject_of
 from zactor.debug.commands import opened
 from zactor.debug.formatting import text_of_value
 from zactor.debug.run import RunFolder
@@ -309,6 +310,15 @@ def test_a_broken_invariant_of_a_stage_has_the_changes_of_the_machine(virtual):
         virtual.ask(till, Till.add(30))
 
     assert "_member_parts" not in str(broken.value)
+
+
+def test_a_peer_that_has_stopped_still_stands_for_its_machine(virtual):
+    virtual.ask(add_till(virtual), Till.add(7))
+    peer = virtual.actor("tally/0")
+
+    virtual.stop("tally/0")
+
+    assert attributes_of(subject_of(peer)) == {"total": 7}
 
 
 def test_the_story_of_a_stage_shows_calls_and_answers(virtual):

@@ -39,7 +39,8 @@ NAMES_SHOWN = 30
 
 def subject_of(actor: Any) -> Any:
     """Return the object whose attributes tools list: the user's machine for a peer of zactor, or else the actor."""
-    watch = actor._cell.machine if isinstance(actor, Actor) and is_shipped(type(actor)) else None  # noqa: SLF001
+    sessions = getattr(actor, "sessions", None) if is_shipped(type(actor)) else None  # a stopped actor has no cell
+    watch = getattr(sessions, "watch", None)
     return actor if watch is None else watch.own
 
 
