@@ -220,7 +220,7 @@ def test_text_stays_text_also_on_a_phone(browser: Browser, place: Place, tmp_pat
         page.select_option("#level", "error")
         expect(page.locator(".row")).to_have_count(2)
         page.locator(".row").first.tap()
-        expect(page.locator("article .banner")).to_have_text(f"FAILED: near: ValueError: {shown}")
+        expect(page.locator("article .banner")).to_have_text(f"FAILED: near: ValueError: {shown.splitlines()[0]}")
         assert json.loads(page.locator("#content dd").last.inner_text()) == NASTY
         picture(page, tmp_path, "phone")
         assert page.evaluate("() => document.documentElement.scrollWidth") == 390

@@ -124,7 +124,7 @@ def test_a_crash_under_problems_leads_to_its_line(browser, kiosk):
     with opened(browser, kiosk.page) as page:
         page.locator("#sheet .row").first.click()
 
-        expect(page.locator("article .banner")).to_contain_text("The process crashed: SIGSEGV")
+        expect(page.locator("article .banner")).to_contain_text("CRASHED: seller died in this handler")
         expect(page.locator("#map [data-key=seller]")).to_have_accessible_name(re.compile("SIGSEGV|signal 11"))
         expect(page.locator(".source mark")).to_contain_text("ctypes.string_at(0)")
 

@@ -86,7 +86,7 @@ class Spans:
         self._found: list[Span] = []
         self._open: dict[tuple[str, str], Span] = {}  # by node and key: a word like "role", or a fault's text
 
-    def read(self, lines: Iterable[LogMark], note: TrialNote) -> list[Span]:
+    def read(self, lines: Sequence[LogMark], note: TrialNote) -> list[Span]:
         """Return all spans, in the order in which they began."""
         for line in lines:
             self._take(line)
@@ -94,6 +94,10 @@ class Spans:
             times = note.wall_ns + hit.at_ns, note.wall_ns + hit.until_ns
             for node in self._of(hit.processes):
                 self._found.append(Span(node, _SORTS.get(hit.do, "fault"), hit.text, *times, self._of(hit.others)))
+        for gap in self._gaps:
+            since_ns = gap.since_ns or min(lines[0].at_ns if lines else gap.until_ns, gap.until_ns)
+            for node in self._of([gap.process]):
+                self._found.append(Span(node, "unknown", "unknown (not recorded)", since_ns, gap.until_ns))
         self._found.sort(key=lambda span: span.at_ns)
         roles: dict[str, Span] = {}
         for span in self._found:  # a role ends with its actor

@@ -150,7 +150,7 @@ class Parts:
             "names": messages.names,
             "lanes": [lanes.get(home, -1) for home in homes],
             "endings": [each._asdict() for each in messages.endings],
-            "spans": [self._of_span(span, lanes) for span in self._spans() if span.node in lanes],
+            "spans": [self._of_span(span, lanes) for span in run.spans if span.node in lanes],
             "lines": [self._of_line(line, lanes) for line in self._lines if id(line) in kept],
             "handlers": [
                 (node, wire, places[each], messages.contents.has_users_handler(node, wire))
@@ -159,16 +159,6 @@ class Parts:
             ],
             "sources": [source_of(each, run) for each in sources],
         }
-
-    def _spans(self) -> list[Span]:
-        """Return the spans of the run, with one for each time of which a node has no recording, by their beginnings."""
-        run = self._run
-        unknown = [
-            Span(node, "unknown", "unknown (not recorded)", max(gap.since_ns, run.first_ns), gap.until_ns)
-            for gap in run.traces.times.all_gaps()
-            for node in run.members.get(gap.process, ())
-        ]
-        return sorted([*run.spans, *unknown], key=lambda span: span.at_ns)
 
     def _of_span(self, span: Span, lanes: dict[str, int]) -> dict[str, Any]:
         until = (2**63 if span.until_ns is None else span.until_ns) - self._origin_ns

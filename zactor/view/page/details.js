@@ -44,7 +44,7 @@ function ofMessage(run, row) {
     h("h2", {}, own(run.typeOf(row)), " ", h("span.chip", { id: "id" }, id)),
     h("p", {}, way(row)),
     run.endingOf(row) && h(`p.banner.${toneOf(run, row) || "unknown"}`, {}, own(run.endingOf(row))),
-    halt && h("p.banner", {}, own(`The process ${halt.event.slice("process_".length)}: ${errorIn(halt)}`)),
+    halt?.event === "process_blocked" && h("p.banner", {}, own(`The process blocked: ${errorIn(halt)}`)),
     part("Content", content),
     part("Code", code(run.sourceOf(row), lines.find(line => line.fields.traceback) ?? halt)),
     part("Stack", halt?.fields.stack?.includes("\n") && h("pre", {}, halt.fields.stack)),

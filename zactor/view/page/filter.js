@@ -22,37 +22,31 @@ const SIGNS = {
 };
 
 /**
- * Returns a test for a search. Each word must fit: `text`, `"two words"`, `field=value`, `field>=5`, and so on.
- * The test takes words, fields, and `facts`: lists of values that only a word with their name finds.
- * `doubts` of the test says, for each word, why it may have found nothing so far.
+ * Returns a test for a search. Each word must fit: `text`, `"two words"`, `field=value`, `field>=5`, and so on. Only a word
+ * with their name finds `facts`. The test's `doubts` say why a word may have found nothing so far.
  */
 export function matcher(query) {
   const doubts = new Map();
   const tests = (query.match(/(?:"[^"]*"|\S)+/g) ?? []).map(word => {
     const [, name, sign, rest] = word.match(/^([\p{L}\d_]+)([<>!]=|[=<>])(.*)$/su) ?? [];
-    const wanted = bare(rest ?? word);
-    const inTexts = has => (words, fields) =>
-      has(words) || Object.values(fields).some(text => spellings(text).some(has));
-    if (!name) return inTexts(text => text.toLowerCase().includes(wanted));
+    const wanted = bare(rest ?? word),
+      has = text => spellings(text.toLowerCase()).some(each => each.includes(wanted));
+    if (!name) return (words, fields) => has(words) || Object.values(fields).some(has);
     const needsNumber = /[<>]/.test(sign) && isNaN(wanted || NaN),
-      whole = new RegExp(`(?<![\\w.])${word.replace(/[^\p{L}\d]/gu, escaped)}(?!\\w|\\.\\d)`, "i"),
-      isInText = inTexts(text => whole.test(text)),
-      inner = new RegExp(`[( ]${name}=("(?:[^"\\\\]|\\\\.)*"|[^,)]*)`, "g"); // a field of a value in a field
+      inner = new RegExp(`(?<![\\w.])${name}=("(?:[^"\\\\]|\\\\.)*"|b'[^']*'|[^,)"\\s]*)`, "g"); // within a value or a text
     doubts.set(word, needsNumber ? `${name}${sign} needs a number.` : `Nothing has a field ${name}.`);
     return (words, fields, facts) => {
       const values = Object.hasOwn(fields, name)
         ? [fields[name]]
-        : Object.values(fields).flatMap(text => Array.from(text.matchAll(inner), found => found[1]));
+        : [words, ...Object.values(fields)].flatMap(text => Array.from(text.matchAll(inner), found => found[1]));
       if (Object.hasOwn(facts, name)) values.push(...facts[name]);
       if (values.length && !needsNumber) doubts.delete(word);
-      return values.some(text => SIGNS[sign](text, wanted)) || isInText(words, fields);
+      return values.some(text => SIGNS[sign](text, wanted));
     };
   });
   const fits = (words, fields, facts = {}) => tests.filter(test => test(words, fields, facts)).length === tests.length;
   return Object.assign(fits, { doubts });
 }
-
-const escaped = text => text.replace(/./gs, sign => `\\u${sign.charCodeAt().toString(16).padStart(4, 0)}`);
 
 /** Returns what a view leaves of a run, or null if `goesOn`, which hears the share that is done, gave a search up. */
 export async function filtered(run, { q, node, type, level, entity }, goesOn) {
@@ -61,7 +55,7 @@ export async function filtered(run, { q, node, type, level, entity }, goesOn) {
   const kinds = Uint8Array.from(run.shortNames, name => !type || name === type);
   const fits = matcher((q = q.trim())),
     ofId = run.rowsOf(q);
-  let found = ofId.length ? Uint32Array.from(ofId) : ofKinds(run, kinds);
+  let found = ofId.length ? Uint32Array.from(ofId) : ofKinds(run, kinds); // at all nodes
   if (q && !ofId.length) found = await searched(run, found, fits, goesOn);
   if (!found) return null;
   const isChosen = row => actors[run.sender[row]] || actors[run.target[row]],
@@ -100,10 +94,7 @@ async function searched(run, rows, fits, goesOn) {
   return rows.subarray(0, size);
 }
 
-/**
- * Rows and lines in the order of time, also for each lane. So any count between two times takes two bisections.
- * `found` also has the rows that only the filter for a node has left out.
- */
+/** Rows and lines in the order of time, also for each lane. So any count between two times takes two bisections. */
 class Shown {
   constructor(run, rows, lines) {
     Object.assign(this, { sent: run.sent, rows, lines, troubled: [] });
@@ -133,10 +124,7 @@ class Shown {
   }
 }
 
-/**
- * Returns the first of each sort of trouble: crashes, errors of each node, messages that have failed or were lost
- * without a line in the log, and warnings of all nodes. A message is there as its `row`.
- */
+/** Returns the first of each sort of trouble, the worst first. A failed or lost message that no line names is a `row`. */
 function problems(run, lines, rows) {
   const sortOf = ({ level, node, event, fields }) => {
     const source = event === "printed" ? fields.text : [node, fields.signal ?? fields.because];

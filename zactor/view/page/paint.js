@@ -14,7 +14,6 @@ const LABELS_MAX = 60;
 const UNLABELLED = 9; // the priority of an arrow that gets no label
 const FONT = "11px system-ui, sans-serif";
 const TONES = { lead: "good", role: "soft", down: "soft", cut: "bad", slow: "warn", fault: "warn", unknown: "soft" };
-const OUTCOME_COLOURS = { error: "bad", warning: "warn", unknown: "soft" };
 const BANDS = { lead: 0.13, down: 0.2, cut: 0.1, slow: 0.06 };
 const STEPS = [...Array(10).keys()]
   .flatMap(power => [1, 2, 5].map(each => each * 10 ** power))
@@ -252,9 +251,8 @@ export class Picture extends Canvas {
       [row] = rows,
       line = this.#line(row),
       [x1, y1, x2, y2] = line;
-    const tone = toneOf(run, row),
-      hasCross = ["error", "warning"].includes(tone),
-      colour = colours[OUTCOME_COLOURS[tone]] ?? colourOf(row);
+    const hasCross = run.flags[row] & (FAILED | LOST | REFUSED),
+      colour = { error: colours.bad, warning: colours.warn, unknown: colours.soft }[toneOf(run, row)] ?? colourOf(row);
     const after = column => this.x(run.sent[row] + column[row]),
       handled = after(run.handled) || x2;
     const pen = this.ink(colour, alpha * 0.35);

@@ -1,6 +1,6 @@
 // Tells the periodic traffic of zactor's own systems, such as heartbeats, from the messages that a user looks for.
 
-import { FAILED, LOST, REFUSED, TIMER } from "./run.js";
+import { TIMER } from "./run.js";
 
 const REPEATS_MIN = 3;
 const ELECTION = /Vote|TimeoutNow|Prepare|Promise/; // messages of Raft and Paxos, which repeat while no leader is found
@@ -9,7 +9,8 @@ const ELECTION = /Vote|TimeoutNow|Prepare|Promise/; // messages of Raft and Paxo
 const speaksForUsers = node => node.kind.startsWith("gateway.") || node.name.startsWith("@");
 
 /** Returns 1 for each row that zactor's own code sends repeatedly by itself, and that meets no trouble. */
-function periodicRows({ count, names, shortNames, handlers, nodes, shipped, lanes, kind, sender, cause, flags }) {
+function periodicRows(run) {
+  const { count, names, shortNames, handlers, nodes, shipped, lanes, kind, sender, cause, flags } = run;
   const wires = new Set(handlers.map(([, wire]) => wire));
   for (const [, wire, , isUsers] of handlers) if (isUsers) wires.delete(wire);
   const isOwnType = names.map(name => wires.has(name.split("#")[0])),
@@ -25,7 +26,7 @@ function periodicRows({ count, names, shortNames, handlers, nodes, shipped, lane
     repeats[kind[row]] += found[row];
   }
   for (let row = 0; row < count; row++) {
-    if (repeats[kind[row]] < REPEATS_MIN || isElection[kind[row]] || flags[row] & (FAILED | LOST | REFUSED)) found[row] = 0;
+    if (repeats[kind[row]] < REPEATS_MIN || isElection[kind[row]] || run.endingOf(row)) found[row] = 0;
   }
   return found;
 }
