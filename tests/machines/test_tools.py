@@ -316,8 +316,9 @@ def test_a_peer_that_has_stopped_still_stands_for_its_machine(virtual):
     virtual.ask(add_till(virtual), Till.add(7))
     peer = virtual.actor("tally/0")
 
-    virtual.stop("tally/0")
+    peer._cell.kernel.life.stop_now(peer._cell, "the test wants that")
 
+    assert peer._cell is None
     assert attributes_of(subject_of(peer)) == {"total": 7}
 
 
@@ -335,7 +336,7 @@ def test_a_slow_method_and_the_log_are_shown_with_their_line(tmp_path, command):
         client.ask("tally", Tally.add(5), 60)
         client.ask("tally", Tally.misbehave("slow"), 60)
         client.ask("tally", Tally.pay(Secret("4111-1111")), 60)
-        listed = command("raft log")
+        listed = command("raft log -t tallies.yaml")
     slow = command("logs -t tallies.yaml --event slow_handler --json")
 
     assert f"add(amount=5) at {place_of(method_of(Tally, 'add'))}\n" in listed

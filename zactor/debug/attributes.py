@@ -59,6 +59,8 @@ def attributes_of(actor: Any) -> dict[str, Any]:
     attributes |= own_reader_of(kind)(actor)
     attributes.pop("_cell", None)
     attributes.pop("_asyncio_host", None)
+    if hasattr(kind, "__zactor_calls__"):
+        attributes.pop("entry", None)  # a typed machine gets a new one with each command
     if CORE in attributes and _computes_role(type(attributes[CORE])):
         attributes.setdefault("role", attributes[CORE].role)
     return attributes
