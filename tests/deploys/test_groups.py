@@ -204,6 +204,18 @@ def test_a_version_and_settings_of_a_typed_machine_are_tried_and_in_force_when_t
         assert project.ask("meter read") == [9, 8]
 
 
+@pytest.mark.parametrize("kind", ["raft", "roles", "alone"])
+def test_a_command_that_is_edited_while_the_group_is_down_does_not_change_the_past(kind: str) -> None:
+    with running(kind, TYPED) as project:
+        assert project.ask("meter add amount=1") == 1
+        project.zactor("down")
+
+        project.edit("meter.py", "self.count += amount", "self.count += 2 * amount")
+        project.zactor("up -d")
+
+        assert project.ask("meter add amount=1") == 3
+
+
 @pytest.mark.parametrize("kind", ["alone", "hosts"])
 def test_the_machine_of_an_installed_package_is_deployed(kind: str) -> None:
     files = {

@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from zactor.errors import Refused, UserError
+from zactor.errors import Refused
 from zactor.kernel.formats.layouts import LayoutMismatch
 from zactor.kernel.formats.machine_calls import CallCodec, codec_of, decode_call, encode_failure, encode_refused_call
 from zactor.machines import snapshots
@@ -22,6 +22,7 @@ from zactor.machines.definitions import (
 from zactor.machines.digests import digest_of
 from zactor.machines.machine import Machine
 from zactor.message import UNDECODABLE, encode
+from zactor.replication.machine_guard import UnfitCode
 from zactor.replication.messages import MachineFailed, Unavailable
 from zactor.replication.sessions import LEADER_SESSION
 from zactor.replication.statemachine import Adapter, Entry
@@ -166,7 +167,7 @@ class MachineAdapter(Adapter):
         return snapshots.parts_of(vars(self.machine), self.in_force, self.machine.entry)
 
     def restore(self, parts: Iterable[bytes]) -> None:
-        """Replace the state. Raises `UserError` if the code cannot act as the version that wrote the snapshot."""
+        """Replace the state. Raises `UnfitCode` if the code cannot act as the version that wrote the snapshot."""
         slices, closing = snapshots.records_in(parts)
         definition = closing.definition
         attributes: dict[str, Any] = {}
@@ -176,7 +177,7 @@ class MachineAdapter(Adapter):
             try:
                 attributes = snapshots.attributes_in(slices, self._reader(closing.shapes, definition.version))
             except ValueError as problem:
-                raise UserError(str(problem)) from None
+                raise UnfitCode(str(problem)) from None
             running = running_class(self.kind, definition, attributes)
         self.machine.__class__ = running
         self.machine.__dict__ = attributes
@@ -191,7 +192,7 @@ class MachineAdapter(Adapter):
         if self.kind.__zactor_version__ == version:
             _, _, name = changed[0].partition(":")
             what = f"the class {name} of the state has changed in version {version} of {self.kind.__name__}"
-            raise UserError(f"{what}: {new_version(self.kind, version)}")
+            raise UnfitCode(f"{what}: {new_version(self.kind, version)}")
         return Migration(shapes, "", is_upgrade=False).read
 
     def digest(self) -> int:

@@ -19,6 +19,7 @@ from zactor.kernel.formats.layouts import answer_layout, layout_of
 from zactor.kernel.formats.machine_calls import level_of
 from zactor.machines.machine import Machine, class_of_version, description_of, first_attributes
 from zactor.message import encode
+from zactor.replication.machine_guard import UnfitCode
 from zactor.replication.messages import BODY_SIZE_MAX
 from zactor.system.checksum import crc32c
 from zactor.values.comparing import same
@@ -88,7 +89,7 @@ def _commands_of(kind: type[Machine]) -> dict[str, str]:
 
 
 def running_class(kind: type[Machine], definition: Definition, held: Collection[str] = ()) -> type[Machine]:
-    """Return the class that acts as a definition: `kind` or a base. Raises `UserError` if the code has no such class.
+    """Return the class that acts as a definition: `kind` or a base. Raises `UnfitCode` if the code has no such class.
 
     `held` names the attributes of a stored state.
     """
@@ -97,8 +98,8 @@ def running_class(kind: type[Machine], definition: Definition, held: Collection[
     if running is None:
         has = f"the group runs version {version}, and {kind.__name__} has version {kind.__zactor_version__}"
         if kind.__zactor_version__ < version:
-            raise UserError(f"{has}. An upgrade cannot be undone: deploy the newer code, or restore a backup")
-        raise UserError(
+            raise UnfitCode(f"{has}. An upgrade cannot be undone: deploy the newer code, or restore a backup")
+        raise UnfitCode(
             f"{has}. Version {version} runs until all peers have the new code: {new_version(kind, version)}"
         )
     commands = _commands_of(running)
@@ -114,7 +115,7 @@ def running_class(kind: type[Machine], definition: Definition, held: Collection[
         *(f"the attribute {name} is new" for name in declared if name not in definition.attributes),
     ]
     if changes:
-        raise UserError(f"{changes[0]} in version {version} of {kind.__name__}: {new_version(kind, version)}")
+        raise UnfitCode(f"{changes[0]} in version {version} of {kind.__name__}: {new_version(kind, version)}")
     return running
 
 

@@ -17,7 +17,7 @@ from typing import Protocol, TypeAlias, cast
 
 import msgspec
 
-from zactor.errors import Corrupt, Refused, is_own_file
+from zactor.errors import Corrupt, Refused, UserError, is_own_file
 from zactor.storage.journal import RECORD_SIZE_MAX
 
 from .messages import MachineFailed, Unavailable
@@ -53,6 +53,10 @@ class MachineBug(Exception):
         super().__init__(f"{class_of_machine(machine).__name__}.{method} {finding}")
         self.method = method
         self.trace = trace
+
+
+class UnfitCode(UserError):
+    """The code of a typed machine cannot act as the version that its group runs. The text has the fix."""
 
 
 class Seal(msgspec.Struct, frozen=True, array_like=True):
@@ -324,6 +328,8 @@ class MachineGuard:
     def _bug(self, method: str, error: BaseException) -> MachineBug:
         if isinstance(error, _WrongResult):
             return MachineBug(self.machine, method, str(error))
+        if isinstance(error, UnfitCode):
+            return MachineBug(self.machine, method, f"is refused: {error}")
         text = traceback.format_exception_only(error)[-1].strip()[:ERROR_LENGTH_MAX]
         trace = "".join(traceback.format_exception(error))
         frames = [each for each in traceback.extract_tb(error.__traceback__) if not is_own_file(each.filename)]
