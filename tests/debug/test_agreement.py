@@ -33,6 +33,9 @@ GOOD = {"answered", "handled"}
 
 def true_fates(run, step):
     """Return the fates that describe what has happened to a message. None allows any, since its asker was gone."""
+    deaths = [(since_ns, until_ns) for process, since_ns, until_ns in run.deaths if process == run.places[step.node]]
+    if step in run.paused and step.result == "AskTimeout" and any(each[0] == step.began_ns for each in deaths):
+        return {"failed", "crashed"}  # both have happened, and only the crash is recorded
     if step.timeout_s is not None:
         if step.result in ("ok", "Refused", "AskTimeout", "ActorFailed"):
             return {{"ok": "answered", "Refused": "refused"}.get(step.result, "failed")}
@@ -41,10 +44,7 @@ def true_fates(run, step):
         return {"crashed", "lost"}
     fate = {"": "handled", "raise": "failed", "refuse": "refused", "die": "crashed"}[step.ending]
     # No recording says which handlers of the last turn had ended.
-    is_in_last_turn = any(
-        process == run.places[step.node] and since_ns <= step.ended_ns <= until_ns
-        for process, since_ns, until_ns in run.deaths
-    )
+    is_in_last_turn = any(since_ns <= step.ended_ns <= until_ns for since_ns, until_ns in deaths)
     return {fate, "crashed"} if is_in_last_turn else {fate}
 
 
@@ -161,7 +161,7 @@ def outcomes_for(request, traced):
 
 def faults_of_lists(run, parts, traced, exported_gaps):
     listed = {parse_id(each["id"]): each for each in json.loads(b"".join(parts.get("requests")))["requests"]}
-    requests = [each for each in run.requests if each.id in traced]
+    requests = [each for each in run.requests if each.id in traced and traced[each.id]["process"]]  # it is recorded
     if list(listed) != [each.id for each in requests]:
         yield "the viewer lists other requests than those that have a trace, or in another order"
         return

@@ -136,7 +136,7 @@ def _add_details(processes: RequestProcesses, message: RunMessage) -> None:
     message.path_ns = 0
     message.place = handler_place(contents, got.message) if got else contents.place(message.target, message.wire)
     if got and message.fate in (*OPEN_FATES, "crashed", "failed") and message.end_ns and got.turns.running is not None:
-        processes.end_of(got.turns)
+        processes.end_of(got.turns)  # lets the turn that is still running last until the end
     sent = processes.sent(message.id) or (got if got and not got.message.peer else None)
     wait = sent.turns.waits.get(message.id) if sent else None
     if sent and wait and wait.began and (asker := sent.turns.got.get((wait.owner, wait.began.actor))):
