@@ -209,8 +209,8 @@ def replay(
                 variables[_RESUME] = f"{other.done} {other.code}"
                 hash_seed.restart(str(other.seed), taken_arguments, variables, path)
         finally:
-            if replayed != OK and not as_json and project.has_other_code():
-                say("your files differ from the code that was recorded; replay that code with --recorded-code")
+            if replayed != OK and not as_json:
+                project.say_other_code()
         code = replayed if report is None else report.finish(replayed, partial(_replay_silently, request))
         if debugger and report is not None and report.watch.found is not None:
             _debug(request, report.watch.found)
@@ -346,6 +346,8 @@ def _replay_all(request: ReplayRequest) -> int:
         result = report_outcome(request, recording, outcome, fields.take_report())
         say_start(where, recording, is_oldest=code is None)
         code = max(code or OK, result)
+        if result != OK and not as_json:
+            request.project.say_other_code()
         if trial.skips_last_turn:
             say_crash(crashes[incarnation])
             code = max(code, FAILED)
