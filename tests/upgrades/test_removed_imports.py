@@ -22,11 +22,11 @@ class Teller(Actor):
 TOPOLOGY = "name: told\nnodes:\n  teller: {kind: ./teller.py:Teller}\n"
 
 
-def test_restart_changed_warns_of_the_import_and_restarts() -> None:
+def test_restart_changed_refuses_the_import_as_a_deploy_does() -> None:
     with project_with("told", {"teller.py": CODE, "legacy.py": "", "topology.yaml": TOPOLOGY}) as project:
         project.zactor("up -d")
         (project.folder / "legacy.py").unlink()
         project.edit("teller.py", "return 1", "return 2")
 
-        assert "the imported module legacy no longer exists" in project.zactor("restart --changed").err
-        assert project.ask("teller say") == 2
+        assert "the imported module legacy no longer exists" in project.zactor("restart --changed", 1).err
+        assert project.ask("teller say") == 1
