@@ -5,6 +5,7 @@ from __future__ import annotations
 import multiprocessing
 import os
 import signal
+import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -155,14 +156,16 @@ def _never_swallowing_ctrl_c() -> Iterator[None]:
 
 
 def in_workers(
-    given: GivenTopology, numbers: Iterator[int], options: SeedOptions, jobs: int
+    given: GivenTopology, numbers: Iterator[int], options: SeedOptions, jobs: int, *, as_json: bool = False
 ) -> Generator[SeedReport, None, None]:
     """Run seeds in `jobs` processes. At Ctrl-C, yield those that are finished, end the processes, and raise again."""
     others = set(multiprocessing.active_children())
     reader, writer = multiprocessing.Pipe(duplex=False)
     with _ctrl_c_held():
         threading.Thread(target=_print_warnings, args=(reader,), daemon=True).start()
-    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), _begin_worker, (os.getpid(), writer))
+    pool = ProcessPoolExecutor(
+        jobs, multiprocessing.get_context("spawn"), _begin_worker, (os.getpid(), writer, as_json)
+    )
     waiting: deque[Future[SeedReport]] = deque()
     try:
         while True:
@@ -189,8 +192,10 @@ def in_workers(
         writer.close()
 
 
-def _begin_worker(parent: int, warnings: Connection) -> None:
+def _begin_worker(parent: int, warnings: Connection, as_json: bool) -> None:
     die_with_parent(parent)
+    if as_json:
+        sys.stdout = sys.stderr
     SPIN_WARNINGS.forward = warnings.send  # a pipe does not mix such short writes
 
 

@@ -28,6 +28,7 @@ from zactor.cli.common import (
     JsonOption,
     SetOption,
     given_file,
+    json_alone,
     say,
     seconds,
     with_notices_said,
@@ -59,6 +60,7 @@ _RANGE = re.compile(r"([0-9]+)(?:\.\.([0-9]+))?")
 
 @app.command()
 def sim(
+    context: typer.Context,
     file: Annotated[
         Path,
         typer.Argument(metavar="FILE|BUNDLE", help="A topology file, or a failure that an earlier `sim` has saved."),
@@ -106,6 +108,8 @@ def sim(
     folder: DirOption = None,
 ) -> None:
     """Simulate a topology's workload under faults, and check each run. The exit code is 3 if a seed fails."""
+    if as_json:
+        context.with_resource(json_alone())
     if record not in (None, *RECORDS):
         raise UserError(f"--record takes {', '.join(RECORDS)}, not {record!r}")
     if changes and not story:
@@ -158,7 +162,7 @@ def sim(
     )
     in_time = _in_time(numbers, None if story else limit_s)
     if jobs > 1 and not story:
-        reports = in_workers(given, in_time, options, jobs)
+        reports = in_workers(given, in_time, options, jobs, as_json=as_json)
     else:
         reports = in_this_process(topology, in_time, options, story=story and not changes, as_json=as_json)
     if changes:
