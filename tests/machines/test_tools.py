@@ -345,7 +345,9 @@ def test_a_slow_method_and_the_log_are_shown_with_their_line(tmp_path, command):
     places = [place_of(method_of(Tally, name)) for name in ("misbehave", "pay")]
     assert set(places) <= {each.get("at") for each in events}, events
     assert 'misbehave(how="slow")' in [each["message"] for each in events]
-    assert "4111" not in slow + listed
+    traced = " ".join(command("trace -t tallies.yaml pay --slowest").split())
+    assert re.search(rf"in own code at tally/0, in pay\(.*\) \({places[1]}\)", traced), traced
+    assert "4111" not in slow + listed + traced
 
 
 def test_after_a_slow_batch_each_command_is_timed_alone(virtual):

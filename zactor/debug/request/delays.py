@@ -227,6 +227,9 @@ class PathParts:
         sort: PartSort = "mailbox" if span.actor == node else "busy"
         if span.work == IN_COMMIT and span.actor == node:
             self.add(since_ns, "sync", node, own, "to store its state")
+        elif call := self._processes.machine_call(turns, span):
+            is_here = span.actor == node
+            self.add(since_ns, "code" if is_here else sort, node, None, call if is_here else f"behind {call}")
         elif span.work == IN_TURN_END and own is not None and span.actor == node:
             self.add(since_ns, "code", node, None, "on_turn_end")
         elif span.work in (IN_COMMIT, IN_TURN_END):

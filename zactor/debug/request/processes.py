@@ -8,14 +8,16 @@ from itertools import islice
 from typing import NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.debug.commands import NO_MACHINE
 from zactor.debug.process_ends import ProcessEnd, end_of, ends_of
-from zactor.debug.request.arrival import PAUSE_MS_MIN, ROUNDING_NS
+from zactor.debug.request.arrival import DOUBT_NS, PAUSE_MS_MIN, ROUNDING_NS
 from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage, named_message
 from zactor.debug.run_clock import RunClock
 from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import time_ns
+from zactor.debug.runlog import Event, events_with, time_ns
 from zactor.debug.trace import Traces, rows_at
 from zactor.kernel.formats.timeline import IN_HANDLER
+from zactor.kernel.queries.inspection import SLOW_EVERY_NS, SLOW_NS
 from zactor.message import encode
 from zactor.recording.file import HEAD_PROCESS
 from zactor.recording.scan import FAR
@@ -153,6 +155,27 @@ class RequestProcesses:
                 witnessed = (time_ns(event) - ahead_ns for event in self.traces.logged("process_blocked", process))
                 if max(witnessed, default=0) < last.at_ns - ROUNDING_NS:
                     yield ProcessPause(turns.now_ns, last.end_ns, True)
+
+    def machine_call(self, turns: ProcessTurns, span: BusySpan) -> str:
+        """Return the call of a user's state machine that has made some work slow, as `slow_handler` names it, or ""."""
+        if span.end_ns - span.start_ns <= SLOW_NS or self.traces.contents.machine_of([span.actor]) is NO_MACHINE:
+            return ""
+        last = turns.turns[-1]
+        end_ns = span.end_ns + (last.when.stamp & WALL_MASK) - last.at_ns
+        logged = (each for each in self._slow_turns if each.get("process") == turns.process)
+        recent = [each for each in logged if -DOUBT_NS < end_ns - time_ns(each) < SLOW_EVERY_NS]
+        is_own = bool(recent) and end_ns - time_ns(recent[-1]) < DOUBT_NS
+        # A slow turn is not logged only if the same method was logged lately.
+        if not recent or "at" not in recent[-1] or not (is_own or len({each.get("at") for each in recent}) == 1):
+            return ""
+        call = str(recent[-1].get("message"))
+        return f"{call if is_own else call.partition('(')[0]} ({recent[-1]['at']})"
+
+    @functools.cached_property
+    def _slow_turns(self) -> list[Event]:
+        """The events `slow_handler` of the whole logs, since one may be a minute older than the request."""
+        events = (each for log in self.traces.recordings.logs() for each in events_with(log, b'"event":"slow_handler"'))
+        return sorted((each for each in events if "busy_ms" in each), key=time_ns)
 
     def downtime(self, actor: str, at_ns: int) -> tuple[ProcessEnd, int] | None:
         """Return the last end of an actor's process before a time, and when it was back, or else that time."""
