@@ -10,11 +10,11 @@ from typing import Any
 
 import msgspec
 
-from zactor.cli.gaps import moment
 from zactor.clocks.hlc import WALL_MASK
 from zactor.debug import sim_info
 from zactor.debug.change_texts import LINE_LENGTH_MAX, change_texts
 from zactor.debug.changes import Change
+from zactor.debug.runlog import moment
 from zactor.debug.shown import TEXT_LENGTH_MAX, text_of
 from zactor.debug.watch import WatchedInput
 from zactor.message import BUILT_IN, Message, format_id

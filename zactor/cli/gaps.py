@@ -2,32 +2,24 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
-from zactor.cli.common import clock_of, say
-from zactor.debug.coverage import LogStart, log_starts
+from zactor.cli.common import say
+from zactor.debug.coverage import FOREVER_NS, LogStart, log_starts
 from zactor.debug.diagnosis.excerpt import LogExcerpt
-from zactor.debug.runlog import MissedEvents, RunLog
+from zactor.debug.runlog import MissedEvents, RunLog, moment
 from zactor.values.phrases import plural
 
 RAW_OUTPUT = ".out"
 """The suffix of the file with a process's raw output: the bytes that did not go through Python's streams."""
 
 
-def moment(at_ns: int) -> str:
-    """Return a local time as `--since` takes it, with the date unless that is today."""
-    day = time.strftime("%Y-%m-%d", time.localtime(at_ns // 10**9))
-    return clock_of(at_ns) if day == time.strftime("%Y-%m-%d") else f"{day}T{clock_of(at_ns)}"
-
-
 def say_starts(starts: Iterable[LogStart], first_ns: int = 0) -> None:
     """Warn of each log whose oldest events were removed, if events from `first_ns` on may be among them."""
     for start in starts:
         if start.at_ns >= first_ns:
-            were = "were" if start.is_sure else "may have been"
-            say(f"the log of {start.name} begins at {moment(start.at_ns)}: older events {were} removed to save space")
+            say(str(start))
 
 
 def say_missed(gaps: Iterable[MissedEvents]) -> None:
@@ -64,7 +56,7 @@ class LogGaps:
 
     def none(self) -> str:
         """Return the word "none" for a search without results, with a reservation if the log has gaps."""
-        if self._torn:
+        if self._torn or self.since_ns == FOREVER_NS:
             return "none in what is left of the log"
         return f"none since {moment(self.since_ns)}" if self._starts else "none"
 

@@ -16,7 +16,6 @@ import msgspec
 from zactor.actor import Actor
 from zactor.cli.commands.runs import recordings_of
 from zactor.cli.common import DIFFERS, FAILED, OK, print_json, say
-from zactor.cli.gaps import moment
 from zactor.cli.message_args import with_fields
 from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.selection import note_of
@@ -24,6 +23,7 @@ from zactor.debug.alone import OnLog
 from zactor.debug.coverage import first_turn_ns
 from zactor.debug.log_fields import FieldReport, LogFieldComparison
 from zactor.debug.outcome import AN_INPUT, ReplayOutcome, Stopped
+from zactor.debug.runlog import moment
 from zactor.debug.watch import ChangeWatch
 from zactor.debug.whatif import WhatIfEffect
 from zactor.errors import UserError

@@ -27,7 +27,7 @@ from zactor.debug.request.sentences import message_text, note_of
 from zactor.debug.request.tree import RequestTree
 from zactor.debug.run_clock import RunClock
 from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import BOOKKEEPING, Event, events_with, own_events, stamp_of, time_ns
+from zactor.debug.runlog import BOOKKEEPING, Event, events_with, own_events, stamp_of, time_ns, time_text
 from zactor.debug.sightings import ProcessScan
 from zactor.debug.trace import Traces
 from zactor.debug.verdicts import BAD_FATES
@@ -38,7 +38,7 @@ from zactor.recording.scan import MessageRow, RecordedNode
 from zactor.recording.search import EntrySearch
 from zactor.storage.atomic import write_output
 from zactor.system.exit_codes import is_crash
-from zactor.values.event_names import own_name
+from zactor.values.event_names import TRUE_NS, own_name
 from zactor.values.text import harmless, readable
 from zactor.values.words import to_json
 from zactor.version import VERSION
@@ -115,7 +115,8 @@ class Reports:
         number = crash.get("message_id")
         address = self._address(crash)
         file, inputs = self._inputs(crash, address)
-        when = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(time_ns(crash) // 10**9))
+        local = time.localtime(time_ns(crash) // 10**9)
+        when = time_text(crash) if TRUE_NS in crash else time.strftime("%Y-%m-%d %H:%M:%S %Z", local)
         yield f"{address or actor} crashed at {when}, in run {self._run.name}"
         yield from _section("Error", str(crash.get("traceback") or crash.get("because")).splitlines())
         if file is None or not inputs:
@@ -278,7 +279,7 @@ def _event(line: bytes) -> Event:
 
 
 def _logged(event: Event) -> str:
-    unshown = ("level", "hlc", "node", "process", "event", "cause", "root_id", "traceback", "true_ns")
+    unshown = ("level", "hlc", "node", "process", "event", "cause", "root_id", "traceback", TRUE_NS)
     fields = " ".join(f"{key}={to_json(value)[:500]}" for key, value in event.items() if key not in unshown)
     return f"{event.get('node') or event.get('process')}  {event.get('level')}  {event.get('event')}  {fields}"
 

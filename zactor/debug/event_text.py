@@ -8,14 +8,14 @@ from json.encoder import encode_basestring
 from typing import Any
 
 from zactor.debug.blame import is_in_hook
-from zactor.debug.runlog import Event, clock_of, time_ns
+from zactor.debug.runlog import Event, clock_of, time_ns, time_text
 from zactor.system.terminal import BOLD, CYAN, DIM, GREEN, RED, RESET, YELLOW
 from zactor.units import with_units
-from zactor.values.event_names import BY_USER, ERROR_CLASS, PRINTED, STAMPS, own_name
+from zactor.values.event_names import BY_USER, ERROR_CLASS, PRINTED, STAMPS, TRUE_NS, own_name
 from zactor.values.text import harmless
 from zactor.values.words import to_json
 
-HIDDEN = STAMPS | {"process", "true_ns", BY_USER}
+HIDDEN = STAMPS | {"process", TRUE_NS, BY_USER}
 """Fields that only `--json` shows."""
 
 LEVEL_STYLES = {"debug": DIM, "info": GREEN, "warning": YELLOW, "error": RED}
@@ -36,11 +36,11 @@ def node_of(event: Event) -> str:
     return str(event.get("node") or event.get("process") or "")
 
 
-def text_of(event: Event, is_coloured: bool = False, has_id: bool = False, clock: str = "") -> str:
+def text_of(event: Event, is_coloured: bool = False, has_id: bool = False) -> str:
     """Return time, node, level, name and fields of an event as a line, with its traceback below.
 
     With `has_id`, the last field is the id of the message, which `trace` and `replay` take. A failure always has the
-    id. `clock` is shown in place of the time of day.
+    id.
     """
     name = event.get("event", "")
     left_out = _NO_FIELDS_OF_FAILURE if name == "handler_failed" else _NO_FIELDS
@@ -64,7 +64,9 @@ def text_of(event: Event, is_coloured: bool = False, has_id: bool = False, clock
         is_after = is_in_hook(event) and own_name(event) == "handler_failed"
         pairs.append(f"{'last_message_id' if is_after else 'message_id'}={event['message_id']}")
         words = " ".join(pairs)
-    if not clock:
+    if TRUE_NS in event:
+        clock = f"{time_text(event):>12}"
+    else:
         second, ms = divmod(time_ns(event) // 10**6, 1000)
         clock = f"{_clock_of_second(second)}{ms:03d}"
     node = node_of(event)

@@ -18,12 +18,12 @@ from zactor.debug.request.arrival import ROUNDING_NS
 from zactor.debug.run_message import RunMessage
 from zactor.debug.runlog import Event, time_ns
 from zactor.debug.sightings import Sighting
-from zactor.debug.sim_info import TRUE_NS
 from zactor.debug.trace import Traces
 from zactor.debug.verdicts import OLDER, MessageFacts, Stage, verdict_of
 from zactor.errors import UserError
 from zactor.message import BUILT_IN, parse_id
 from zactor.recording import scan as rows
+from zactor.values.event_names import TRUE_NS
 from zactor.values.phrases import span_text
 
 EVENTS = ("dead_letter", "handler_failed", "handler_cut_off", "refused", "process_crashed")

@@ -17,7 +17,7 @@ from zactor.debug.coverage import log_starts
 from zactor.debug.messages import Messages
 from zactor.debug.runlog import RunLog, stamp_of, time_ns
 from zactor.debug.sightings import ProcessScan
-from zactor.debug.sim_info import TRUE_NS, SimProcessInfo, TrialNote
+from zactor.debug.sim_info import SimProcessInfo, TrialNote
 from zactor.debug.spans import LogMark, Spans
 from zactor.debug.trace import Traces
 from zactor.errors import UserError
@@ -25,6 +25,7 @@ from zactor.message import BUILT_IN
 from zactor.recording.file import NothingRecorded
 from zactor.recording.scan import TIMER, RecordingScan
 from zactor.recording.search import EntrySearch
+from zactor.values.event_names import TRUE_NS
 
 PROGRAMS = "@programs"
 """The shared lane of all senders that are not nodes. Commands and programs have a new name each time."""
@@ -210,8 +211,7 @@ class RunFolder:
                 chosen = np.flatnonzero(stamps >= clock.stamps[0])
                 for index, at_ns in zip(chosen.tolist(), clock.of_stamps(stamps[chosen]).tolist(), strict=True):
                     own_lines[index].at_ns = at_ns
-        for start in log_starts(self.folder):
-            self.gaps.append(f"the log of {start.name} may have lost its oldest events")
+        self.gaps += map(str, log_starts(self.folder))
         return sorted(lines, key=lambda line: line.at_ns)
 
 

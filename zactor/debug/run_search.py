@@ -9,10 +9,11 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
+from typing import Any
 
-from zactor.debug.runlog import log_name_of, log_since
+from zactor.debug.runlog import event_in, log_name_of, log_since
 from zactor.errors import UserError
-from zactor.recording.file import HEAD_INCARNATION, HEAD_PROCESS, NothingRecorded, names_its_nodes
+from zactor.recording.file import HEAD_ABOUT, HEAD_INCARNATION, HEAD_PROCESS, NothingRecorded, names_its_nodes
 from zactor.recording.firstfailure import is_first
 from zactor.recording.search import EntrySearch, SegmentCache
 
@@ -29,6 +30,8 @@ class RunRecordings:
         self.opened_ns = time.monotonic_ns()
         """The same moment as `now_ns`, by the monotonic clock."""
         self.folder = folder
+        self.book = _book_in(folder)
+        """The launcher's last address book. It is empty for a simulation."""
         self.cache = SegmentCache()
         self.files: dict[Path, EntrySearch] = {}
         self.unreadable: list[Path] = []
@@ -39,6 +42,8 @@ class RunRecordings:
                 file = EntrySearch(path, self.cache, self.opened_ns)
                 if not names_its_nodes(file.head):
                     raise UserError(f"{path}: cannot read the list of recorded nodes")
+                if (run := file.head[HEAD_ABOUT].get("run")) != self.book.get("run", run):
+                    raise UserError(f"{path} is left out, because it belongs to another run: {run}")
                 self.files[path] = file
             except NothingRecorded:
                 continue
@@ -75,6 +80,13 @@ class RunRecordings:
         by_log = {name.replace("/", "."): at_ns for name, at_ns in times.items() if at_ns != math.inf}
         for path in sorted(self.folder.glob("*.jsonl")):
             yield log_since(path, int(by_log.get(log_name_of(path.name), 0)))
+
+
+def _book_in(folder: Path) -> dict[str, Any]:
+    try:
+        return event_in((folder / "book.json").read_bytes()) or {}
+    except OSError:
+        return {}
 
 
 class BackwardSearch:

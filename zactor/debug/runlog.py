@@ -16,7 +16,7 @@ from typing import Any, BinaryIO, NamedTuple, Self
 import msgspec
 
 from zactor.clocks.hlc import COUNTER_MASK
-from zactor.values.event_names import own_name
+from zactor.values.event_names import TRUE_NS, own_name
 
 Event = dict[str, Any]
 
@@ -64,6 +64,17 @@ def time_ns(event: Event) -> int:
 def clock_of(at_ns: int) -> str:
     """Format nanoseconds since 1970 as the local time of day, with milliseconds."""
     return f"{time.strftime('%H:%M:%S', time.localtime(at_ns // 10**9))}.{at_ns // 10**6 % 1000:03d}"
+
+
+def moment(at_ns: int) -> str:
+    """Return a local time as `--since` takes it, with the date unless that is today."""
+    day = time.strftime("%Y-%m-%d", time.localtime(at_ns // 10**9))
+    return clock_of(at_ns) if day == time.strftime("%Y-%m-%d") else f"{day}T{clock_of(at_ns)}"
+
+
+def time_text(event: Event) -> str:
+    """Return the time of day of an event. For a simulated one, return the true seconds since the start."""
+    return f"{true_ns / 1e9:.6f} s" if type(true_ns := event.get(TRUE_NS)) is int else clock_of(time_ns(event))
 
 
 def events_through(handle: int) -> int:

@@ -10,9 +10,6 @@ from zactor.recording.scan import RecordedNode
 
 FILE = "trial.json"
 
-TRUE_NS = "true_ns"
-"""The field with the true time of a simulated log event. The event's stamp comes from a clock that may be wrong."""
-
 
 class SimProcessInfo(msgspec.Struct):
     """A process of a topology, with its instances and its host, for diagrams."""

@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.clocks.hlc import from_wall
 from zactor.debug.crashes import Reports
-from zactor.debug.sim_info import FILE, TRUE_NS, Hit, SimProcessInfo, TrialNote
+from zactor.debug.sim_info import FILE, Hit, SimProcessInfo, TrialNote
 from zactor.home.folders import command_name, make_folder
 from zactor.kernel.formats.wire import decode_frame, unfolded
 from zactor.kernel.scheduler import Kernel
@@ -33,6 +33,7 @@ from zactor.sim.tally import Tally
 from zactor.sim.world import Log, ProcessWorld, Simulation
 from zactor.topology.model import Instance, Topology
 from zactor.topology.trials import fault_without_time
+from zactor.values.event_names import TRUE_NS
 from zactor.values.words import encode
 
 LOG = "sim.jsonl"

@@ -17,6 +17,9 @@ from typing import Any
 STAMPS = frozenset({"hlc", "message_id", "cause", "root_id"})
 """The fields that say when an event happened, and for which message. Texts for people leave them out."""
 
+TRUE_NS = "true_ns"
+"""The field with the true time of a simulated log event. The event's stamp comes from a clock that may be wrong."""
+
 BY_USER = "by_user"
 """The field that marks a user's event with the name of one of zactor's events."""
 

@@ -320,13 +320,12 @@ class _EventFormatter:
             if self._as_json:
                 yield msgspec.json.encode({"at_ns": at_ns} | event).decode() + "\n"
                 continue
-            clock = times.simulated_clock(at_ns)
-            if not clock and at_ns // 10**9 != self._second:
+            if times.origin_ns is None and at_ns // 10**9 != self._second:
                 self._second = at_ns // 10**9
                 if (day := datetime.fromtimestamp(self._second).date()) != self._day:
                     self._day = day
                     yield f"--- {day}\n"
-            yield text_of(event, self._is_coloured, self._has_ids, clock)
+            yield text_of(event, self._is_coloured, self._has_ids)
 
 
 class _TraceFilter:

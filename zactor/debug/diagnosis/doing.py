@@ -10,7 +10,7 @@ from zactor.debug.diagnosis.facts import TopologyFacts
 from zactor.debug.diagnosis.findings import names_text
 from zactor.debug.diagnosis.history import DECISIVE, is_within
 from zactor.debug.event_text import text_of
-from zactor.debug.runlog import clock_of, time_ns
+from zactor.debug.runlog import time_text
 from zactor.kernel.formats.work import ActorActivity, PublicationReport, TimerReport
 from zactor.values.event_names import FAILURE_EVENTS, PRINTED, own_name
 from zactor.values.phrases import span_text
@@ -81,7 +81,7 @@ def _restart_lines(facts: TopologyFacts, node: str, head: str) -> list[str]:
     if not restarts:
         return []
     lost = "what it had not stored" if node in facts.durable else "its attributes and timers"
-    line = f"{head}{clock_of(time_ns(restarts[-1]))}, which has reset {lost}"
+    line = f"{head}{time_text(restarts[-1])}, which has reset {lost}"
     if own_name(restarts[-1]) == "supervised":
         return [line]
     others = [each for each in facts.nodes_in(process) if each != node]
@@ -104,5 +104,5 @@ def _warning_lines(facts: TopologyFacts, node: str, instances: list[str]) -> lis
             times = f" ({'at least ' if count >= EVENTS_MAX else ''}{count:,} times)" if count > 1 else ""
             fields = {name: value for name, value in event.items() if name not in IDS}
             _, _, words = text_of(fields).partition("] ")  # without time, node and level
-            lines.append(f"{clock_of(time_ns(event))}{times} {words.splitlines()[0] if words else ''}")
+            lines.append(f"{time_text(event)}{times} {words.splitlines()[0] if words else ''}")
     return lines

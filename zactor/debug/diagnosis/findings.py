@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple, TypeAlias
 import msgspec
 
 from zactor.debug.diagnosis.facts import RECENT_NS, TopologyFacts, group_of
-from zactor.debug.runlog import Event, clock_of, time_ns
+from zactor.debug.runlog import Event, time_ns, time_text
 from zactor.errors import (
     ActorFailed,
     ActorStopped,
@@ -178,14 +178,14 @@ def leader_lines(facts: TopologyFacts, node: str) -> list[str]:
         return []
     new, old, stall, death = change
     epoch = "".join(f" ({name} {new[name]})" for name in ("term", "ballot") if name in new)
-    line = f"{new['node']} was elected at {clock_of(time_ns(new))}{epoch}"
+    line = f"{new['node']} was elected at {time_text(new)}{epoch}"
     if old is None:
         return [line]
     lines = [f"{line}; the leader before was {old['node']}"]
     if stall is not None:
         lines += [f"at that time the process of {old['node']} {_stall_text(stall)}:", stall["because"]]
     if death is not None:
-        lines += [f"the process of {old['node']} had died at {clock_of(time_ns(death))}: {death['because']}"]
+        lines += [f"the process of {old['node']} had died at {time_text(death)}: {death['because']}"]
     return lines
 
 
@@ -334,7 +334,7 @@ def _floods(facts: TopologyFacts) -> Iterator[TroubleFinding]:
         past = []
         if event := full.get(actor):
             share = f"{event['count']} of {event['waiting']} were {event['message']} from {event['largest_sender']}"
-            past = [f"the mailbox of {actor} was full at {clock_of(time_ns(event))}: {share}"]
+            past = [f"the mailbox of {actor} was full at {time_text(event)}: {share}"]
         is_long = work.waiting >= min(LONG_MAILBOX, max(2, work.capacity // 2))
         asker = _held_up_by_mailbox(facts, actor)
         if work.senders and (is_long or asker):
@@ -417,7 +417,7 @@ def _repeated(sort: FindingSort, events: list[Event], verb: str, what: str, evid
     nodes = sorted({str(each.get("node")) for each in events})
     last = events[-1]
     times = f" {len(events)} times, last" if len(events) > 1 else ""
-    headline = f"{names_text(nodes)} {verb}{times} at {clock_of(time_ns(last))}: {what}"
+    headline = f"{names_text(nodes)} {verb}{times} at {time_text(last)}: {what}"
     spans = [(time_ns(each), time_ns(each)) for each in events]
     number = last.get("message_id", "")
     return TroubleFinding(sort, nodes, headline, evidence, time_ns(events[0]), time_ns(last), number, spans_ns=spans)
@@ -452,7 +452,7 @@ def _start_ns(stall: Event) -> int:
 
 
 def _stall_text(stall: Event) -> str:
-    return f"stood still for {span_text(int(stall['still_ms']) * 10**6)}, until {clock_of(time_ns(stall))}"
+    return f"stood still for {span_text(int(stall['still_ms']) * 10**6)}, until {time_text(stall)}"
 
 
 def _clocks(facts: TopologyFacts) -> Iterator[TroubleFinding]:
@@ -460,7 +460,7 @@ def _clocks(facts: TopologyFacts) -> Iterator[TroubleFinding]:
     jumps = []
     for node, event in {str(each.get("node")): each for each in facts.recent("machine_clock_jumped")}.items():
         at_ns = time_ns(event)
-        headline = f"the machine's clock of {node} was set by {event.get('by')} at {clock_of(at_ns)}"
+        headline = f"the machine's clock of {node} was set by {event.get('by')} at {time_text(event)}"
         jumps.append(TroubleFinding("clock", [node], headline, [], at_ns, at_ns))
     steps = [each for each in facts.recent("clock_stepped") if isinstance(each.get("by_ms"), float)]
     for event in {each.get("node"): each for each in steps if abs(each["by_ms"]) >= STEP_MS_MIN}.values():
@@ -471,7 +471,7 @@ def _clocks(facts: TopologyFacts) -> Iterator[TroubleFinding]:
         jump = next((each for each in jumps if abs(at_ns - each.since_ns) < near_ns), None)
         if jump is None:
             yield TroubleFinding(
-                "clock", nodes, f"{text} at {clock_of(at_ns)}", [str(event.get("because"))], at_ns, at_ns
+                "clock", nodes, f"{text} at {time_text(event)}", [str(event.get("because"))], at_ns, at_ns
             )
         else:
             jump.nodes += nodes

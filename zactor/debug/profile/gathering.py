@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from zactor.debug.blame import ROUTINE_ERRORS
-from zactor.debug.coverage import last_turn
+from zactor.debug.coverage import FOREVER_NS, last_turn
 from zactor.debug.diagnosis.facts import group_of
 from zactor.debug.formatting import Contents
 from zactor.debug.join import MessageJoin
@@ -135,11 +135,15 @@ class ProfileReader:
                 since_ns[node] = max(read_ns, since_ns.get(node, 0))
         if unread := len(traces.recordings.files) - len(scans):
             self._left_out.append(f"{counted(unread, 'recording')} (no time)")
+        if traces.recordings.unreadable:
+            self._left_out.append(f"{counted(len(traces.recordings.unreadable), 'recording')} (unreadable or foreign)")
+        if unlogged := {each.process for each in scans if traces.times.logged_since_ns(each.process) == FOREVER_NS}:
+            self._left_out.append(f"failures at {first_few(sorted(unlogged), 2)} (no log)")
         if short := [node for node, at_ns in since_ns.items() if at_ns > self.span.middle_ns]:
             age = age_text(self.span.end_ns - max(since_ns.values()))
             self._left_out.append(f"messages to {first_few(short, 2)} over {age} old")
-        if cut := [gap.process for gap in traces.times.all_gaps() if gap.until_ns > self.span.end_ns or gap.is_cut]:
-            self._left_out.append(f"messages to {first_few(cut, 2)} after its recording ends")
+        if cut := {gap.process for gap in traces.times.all_gaps() if gap.until_ns > self.span.end_ns or gap.is_cut}:
+            self._left_out.append(f"messages to {first_few(sorted(cut), 2)} after its recording ends")
         joined = MessageJoin(traces).messages(sightings)
         kept = (each for each in joined if each.error not in ROUTINE_ERRORS and each.fate != "cancelled")
         return window_of(kept, self.span, since_ns, traces.contents)

@@ -15,7 +15,7 @@ import typer
 
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import print_json, print_table, say
-from zactor.cli.gaps import moment
+from zactor.debug.runlog import moment
 from zactor.errors import Refused, UserError
 from zactor.stateful.checks.waiting_runs import is_workflow as is_workflow
 from zactor.stateful.checks.waiting_runs import stored_runs
