@@ -10,6 +10,7 @@ import pytest
 
 from tests.cli.transcript import Place
 from zactor.cli.main import run as zactor
+from zactor.debug.request.listing import requests_in
 from zactor.debug.run import RunFolder
 
 pytestmark = pytest.mark.costly
@@ -34,6 +35,22 @@ class Baker(Workload):
     async def run(self) -> None:
         self.invoke("burn")
         await self.ask(self.oven, Oven.burn())
+"""
+
+SHELF = """
+import os
+from zactor import Actor, Refused, method
+
+class Shelf(Actor, durable=True, keyed=True):
+    @method
+    def refuse(self) -> None:
+        raise Refused("full")
+
+    @method
+    def tip(self, mark: str) -> None:
+        if not os.path.exists(mark):
+            os.mkdir(mark)
+            os._exit(3)
 """
 
 TOPOLOGY = """
@@ -96,6 +113,21 @@ def test_a_tell_is_unknown_without_the_log_of_its_process(runs, tmp_path, capsys
     assert "the log of oven is missing" in listed.err
     assert RunFolder(run).gaps == ["the log of oven is missing"]
     assert "failures at oven (no log)" in " ".join(said(capsys, "why", "-r", run).out.split())
+
+
+@pytest.mark.live
+@pytest.mark.platform
+def test_a_tell_to_an_entity_is_refused_or_has_hidden_a_crash():
+    with closing(Place()) as place:
+        (place.folder / "shelf.py").write_text(SHELF)
+        (place.folder / "topology.yaml").write_text("name: bakery\nnodes: {shelf: {kind: ./shelf.py:Shelf}}")
+        place.shell(f"zactor up -d; zactor send shelf:a refuse; zactor send shelf:a tip mark={place.folder}/tipped")
+        place.shell("zactor down")
+        [run] = place.folder.glob(".zactor/bakery/runs/*-*")
+
+        listed = [(each.outcome, each.has_failure) for each in requests_in(RunFolder(run).traces)]
+
+    assert listed == [("refused", False), ("ok", True)]
 
 
 @pytest.mark.parametrize("seeds", ["--seed 1", pytest.param("--seeds 2 -j 2", marks=pytest.mark.extra)])

@@ -196,7 +196,8 @@ class MessageJoin:
                 elif name == "handler_cut_off":
                     facts.dead_letter = "a stop has cut off its handler"
                 elif name == "refused":
-                    facts.refusal = "" if message.is_ask and not facts.is_kept else error
+                    # Only the event of an asker has `by`. A client's tell to an entity travels as an ask.
+                    facts.refusal = "" if "by" in event and not facts.is_kept else error
                 elif name == "process_crashed":
                     facts.crash = "" if got else f"{event['process']} died in this handler: {event['because']}"
                 elif is_in_hook(event):

@@ -70,7 +70,9 @@ def requests_in(
     del sightings
     if told:
         link_effects(messages)
-    hiding = _above([each for each in messages if each.fate in BAD_FATES and not each.is_inner], causes)
+    crashed = {each.id for each in messages if any(attempt.fate == "crashed" for attempt in each.tries[:-1])}
+    bad = [each for each in messages if (each.fate in BAD_FATES or each.id in crashed) and not each.is_inner]
+    hiding = _above(bad, causes) | crashed
     found = [_listed(each, has_failure=each.id in hiding) for each in messages if each.id in chosen and _counts(each)]
     if name:  # a command of a state machine counts only if no message has its name
         found = [each for each in found if each.name == short_name(name)] or found
