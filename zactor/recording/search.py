@@ -158,6 +158,10 @@ class EntrySearch:
 
     def _scan_of(self, stretches: list[tuple[int, int, int]]) -> RecordingScan:
         """Return the scan of some stretches of records. Each has the index of its segment, and two offsets in that."""
+        if len(stretches) == 1:  # often a single record, for which a mapping would cost more than the scan
+            number, start, end = stretches[0]
+            records = self._content(number)[start:end]
+            return RecordingScan(self.path, (records, [(self.segments[number].ordinal, 0, len(records))]))
         content = mmap.mmap(-1, 1 + sum(end - start for _, start, end in stretches), mmap.MAP_PRIVATE)
         with contextlib.suppress(AttributeError, OSError):  # the faults of small pages take as long as the scan
             content.madvise(getattr(mmap, "MADV_HUGEPAGE"))  # noqa: B009 - only Linux has it
