@@ -196,7 +196,10 @@ def test_a_version_and_settings_of_a_typed_machine_are_tried_and_in_force_when_t
         project.write({"meter.py": "\n" + TYPED.replace("Meter", "MeterV1") + NEXT_VERSION})
         assert "cannot upgrade the state of meter/" in refused(project, "up --code")
 
-        project.edit("meter.py", "// 0", "* 2")
+        project.edit("meter.py", "// 0", "* __import__('time').time_ns()")
+        assert "`upgrade` gives another state each time" in refused(project, "up --code")
+
+        project.edit("meter.py", "* __import__('time').time_ns()", "* 2")
         project.zactor("up --code")
         assert project.ask("meter read") == [5, 8]
         project.edit("topology.yaml", ':Meter",', ':Meter", machine_settings: {limit: 9},')

@@ -79,12 +79,15 @@ class Driven:
         self.index += 1
         return self.adapter.apply([Entry(self.index, 5_000, session, body)])[0]
 
+    def submit(self, body):
+        return self.apply(self.adapter._screen_for_log(body))
+
     def define(self, by=None):
         self.apply((by or self).adapter.definition_entry(), session=0)
 
     def ask(self, call):
         body = encode_call(call)
-        result = decode_result(self.adapter.query(body) if level_of(type(call)) else self.apply(body))
+        result = decode_result(self.adapter.query(body) if level_of(type(call)) else self.submit(body))
         if result.failure:
             raise failure_in(result)
         return codec_of(type(call)).decode_answer(result)

@@ -5,17 +5,36 @@ import time
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Literal
 
 import numpy as np
+import pydantic
 import pytest
 
 from tests.machines.stores import Driven, StoreV1, StoreV2, encode_call
-from zactor import Actor, Bulk, Duration, Machine, Message, Ref, Refused, Secret, Table, UserError, method, on, query
+from zactor import (
+    Actor,
+    Bulk,
+    Duration,
+    Entry,
+    Machine,
+    Message,
+    Ref,
+    Refused,
+    Secret,
+    Table,
+    UserError,
+    method,
+    on,
+    query,
+)
 from zactor.actor import describe
+from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.formats.machine_calls import decode_result, failure_in
 from zactor.plugins.machines import new_machine, wrong_machine
+from zactor.replication.machine_guard import MachineBug, MachineGuard
 from zactor.replication.messages import MachineFailed, Unavailable
+from zactor.values.codec import encoded, packed
 from zactor.values.comparing import same
 
 
@@ -160,6 +179,9 @@ def test_a_test_can_call_the_methods_of_machines_that_share_nothing():
     one.append("a", "1")
 
     assert (one.get("a"), other.get("a"), StoreV1.values) == ("1", None, {})
+    assert StoreV1(size_max=2).size_max == 2
+    with pytest.raises(TypeError, match="has no setting 'size'"):
+        StoreV1(size=2)
 
 
 def test_none_removes_a_command_of_the_base():
@@ -191,9 +213,75 @@ def test_a_command_that_cannot_be_read_stays_out_of_the_log_and_halts_nobody(bod
     logged = peer.adapter._screen_for_log(body)
 
     assert logged != body
-    for entry in (logged, body):
-        assert error in str(failure_in(decode_result(peer.apply(entry))))
+    assert error in str(failure_in(decode_result(peer.apply(logged))))
     assert peer.machine.values == {}
+
+
+def test_a_command_is_screened_before_the_first_definition_and_by_a_version_that_is_about_to_come():
+    class Narrow(StoreV1, version=2):
+        @method
+        def append(self, key: str, value: Literal["x"]) -> None: ...
+
+    fresh, waiting = Driven(StoreV1, []), Driven(Narrow, Driven(StoreV1).snapshot())
+    fitting, other = (encode_call(StoreV1.append("a", value)) for value in "xy")
+
+    assert [fresh.adapter._screen_for_log(body) == body for body in (other, b"rubbish")] == [True, False]
+    assert [waiting.adapter._screen_for_log(body) == body for body in (fitting, other)] == [True, False]
+
+
+class Spec(pydantic.BaseModel):
+    count: int
+
+
+class Till(Machine):
+    @method
+    def pay(self, price: Price) -> None: ...
+
+    @method
+    def order(self, specs: list[Spec]) -> None: ...
+
+
+@dataclass
+class Offer(Price):
+    pass
+
+
+def test_a_logged_command_whose_class_is_gone_halts_and_is_never_skipped():
+    body = encode_call(Till.pay(Offer(Decimal(1), date(2020, 1, 2))))
+
+    with pytest.raises(UserError, match="cannot read a command of the log"):
+        Driven(Till).apply(body.replace(b"Offer", b"Other"))
+
+
+def test_a_model_with_a_field_of_the_wrong_type_is_refused_by_the_client_and_by_the_leader():
+    spec = Spec(count=1)
+    spec.count = "2"
+    call = Till.order([spec])
+    body = encoded(("order", layout_of(Till.order).text, packed(call, Till.order)))
+
+    with pytest.raises(TypeError, match="order got a Spec with a field of the wrong type"):
+        encode_call(call)
+    assert b"wrong type" in Driven(Till).adapter._screen_for_log(body)
+
+
+def test_the_text_of_a_bug_has_no_secret(monkeypatch):
+    monkeypatch.setattr(
+        Secret, "masked", staticmethod(lambda text: text.replace("hunter-two-22", "***"))
+    )  # as in a run
+
+    class Safe(Machine):
+        @method
+        def open(self, pin: Secret) -> int:
+            return int(pin.reveal())
+
+    pin = Secret("hunter-two-22")
+    body = encode_call(Safe.open(pin))
+
+    with pytest.raises(MachineBug) as bug:
+        MachineGuard(Driven(Safe).adapter).apply([Entry(2, 0, 1, body)])
+
+    assert "ValueError" in str(bug.value)
+    assert "hunter" not in str(bug.value) + bug.value.trace
 
 
 def test_a_query_cannot_run_a_command():
@@ -211,8 +299,8 @@ def test_a_query_before_the_first_definition_is_repeated_by_its_client():
 
 
 def test_a_link_to_a_machine_names_the_right_type():
-    class Till(Actor):
+    class Shop(Actor):
         store: Ref[StoreV1]
 
     with pytest.raises(TypeError, match="declare its link as `Replicated`"):
-        describe(Till)
+        describe(Shop)

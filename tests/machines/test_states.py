@@ -97,7 +97,35 @@ def test_a_long_container_is_read_once_for_all_parts_and_is_written_in_small_sli
     shards[1].content["key 2500"] = "other"
 
     assert sum(map(int.__ne__, before, parts_of(peer))) == 1
-    assert max(map(len, peer.snapshot())) < 20 * snapshots.SLICE_ITEMS
+    slices, _ = snapshots.records_in(peer.snapshot())
+    assert max(map(len, slices)) < 20 * snapshots.SLICE_ITEMS
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_objects_that_were_shared_are_shared_after_a_restore(seed):
+    rng = random.Random(seed)
+    shared = [[], {}, set(), list(range(1_100))]
+    for _ in range(8):
+        shared.append(rng.choice([Box, Crate, list, lambda items: dict(enumerate(items))])(rng.sample(shared, 2)))
+    places = [rng.choice(shared) for _ in range(1_500)]
+
+    restored = Driven(StoreV1, peer_with((shared, places)).snapshot()).machine.values
+
+    def pattern(shared, places):
+        inner = [each.content if hasattr(each, "content") else each for each in shared[4:]]
+        held = [item for each in inner for item in (each.values() if isinstance(each, dict) else each)]
+        return [list(map(id, shared)).index(id(each)) for each in places + held]
+
+    assert pattern(*restored) == pattern(shared, places)
+    assert restored[0][:4] == shared[:4]
+
+
+def test_a_value_that_contains_itself_is_refused():
+    box = Box([])
+    box.content.append(box)
+
+    with pytest.raises(TypeError):
+        peer_with(box).snapshot()
 
 
 def test_a_value_may_be_larger_than_a_part():

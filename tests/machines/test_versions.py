@@ -2,6 +2,7 @@
 
 import dataclasses
 import sys
+import uuid
 
 import pytest
 
@@ -20,7 +21,7 @@ def test_new_code_runs_the_old_class_until_the_definition_changes():
     old, new = (Driven(kind, snapshot_of(StoreV1)) for kind in (StoreV1, StoreV2))
     calls = [StoreV1.append("a", "2"), StoreV2.append("b", "3"), StoreV2.append("b", "3", 2), StoreV2.drop("a")]
 
-    results = [[peer.apply(encode_call(call)) for call in calls] for peer in (old, new)]
+    results = [[peer.submit(encode_call(call)) for call in calls] for peer in (old, new)]
 
     assert results[0] == results[1]
     assert old.snapshot() == new.snapshot()
@@ -106,6 +107,9 @@ def test_a_changed_default_replaces_no_state():
 
     assert vars(after.machine) == {"balance": 9, "count": 0}
 
+    after.define(by=Driven(After, balance=20))
+    assert after.machine.balance == 20  # an operator has asked for that
+
 
 def edited(version=None, **changes):
     """Return `StoreV1` as it is after an edit in place."""
@@ -187,6 +191,7 @@ def test_the_old_class_may_go_after_the_upgrade():
     [
         (["value", "revision", ("tag", str, "new")], 2, "the class Item of the state has changed in version 2"),
         (["value", "revision", ("tag", str, "new")], 3, ""),
+        (["value", "revision", ("tag", str, dataclasses.field(default_factory=uuid.uuid4))], 3, "default_factory"),
         (["text", "revision"], 3, "Item.value is stored, and the class has no such field any more"),
     ],
 )

@@ -243,7 +243,9 @@ class NodeAsker:
         if len(fitting) > 1:
             raise UserError(f"{self._node} has several messages named {name}; write {' or '.join(fitting)}")
         if not fitting:
-            raise not_handled(seen[0].name, name, {each for kind in seen for each in kind.messages})
+            of_machine = {each.name for each in seen[0].messages.values() if each.level is not None}
+            known = of_machine or {each for kind in seen for each in kind.messages}
+            raise not_handled(self._node if of_machine else seen[0].name, name, known)
         return next(iter(fitting.values()))
 
     async def _kinds(self) -> AsyncIterator[tuple[list[Instance], KindDescription]]:

@@ -57,7 +57,7 @@ def attributes_of(actor: Any) -> dict[str, Any]:
     kind = type(actor)
     attributes = {name: body[name] for name, body in _bodies_of(kind) if name in body}
     attributes |= own_reader_of(kind)(actor)
-    attributes.pop("_cell", None)
+    attributes.pop("entry" if hasattr(kind, "__zactor_calls__") else "_cell", None)  # these are zactor's
     attributes.pop("_asyncio_host", None)
     if hasattr(kind, "__zactor_calls__"):
         attributes.pop("entry", None)  # a typed machine gets a new one with each command

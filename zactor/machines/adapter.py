@@ -9,7 +9,14 @@ import msgspec
 
 from zactor.errors import Refused
 from zactor.kernel.formats.layouts import LayoutMismatch
-from zactor.kernel.formats.machine_calls import CallCodec, codec_of, decode_call, encode_failure, encode_refused_call
+from zactor.kernel.formats.machine_calls import (
+    CallCodec,
+    codec_of,
+    decode_call,
+    encode_failure,
+    encode_refused_call,
+    level_of,
+)
 from zactor.machines import snapshots
 from zactor.machines.definitions import (
     Definition,
@@ -34,6 +41,10 @@ _Methods: TypeAlias = dict[str, tuple[CallCodec, Callable[[Machine, Any], Any]]]
 """By the name of a method: its codec, and the function that calls it with a message."""
 
 
+class _Unreadable(Exception):
+    """A call is malformed, or its arguments do not fit its method."""
+
+
 class MachineAdapter(Adapter):
     """Runs a machine of the class `kind`, whose `settings` are converted already. Raises `UserError`.
 
@@ -49,9 +60,11 @@ class MachineAdapter(Adapter):
         self.machine.entry = Entry(0, 0, LEADER_SESSION, b"")
         self.wanted = definition_of(kind, settings)
         self.in_force: Definition | None = None
+        self._wanted_commands = _methods_of(kind, self.wanted.commands)
         self._commands: _Methods = {}
         self._queries: _Methods = {}
-        self._redefined: list[int] = []
+        self._screens = [self._wanted_commands]
+        self._new_versions: list[int] = []
 
     # --- calls
     def apply(self, entries: Sequence[Entry]) -> list[bytes]:
@@ -79,6 +92,10 @@ class MachineAdapter(Adapter):
         try:
             codec, function, message = self._read(body, methods)
             answer = function(self.machine, message)
+        except _Unreadable as problem:
+            if methods is self._commands:  # the leader has read it, so its client may have an answer
+                raise UnfitCode(f"this code cannot read a command of the log: {problem}") from None
+            return encode_failure(index, Refused(str(problem)))
         except Refused as refusal:
             return encode_failure(index, refusal)
         try:
@@ -88,11 +105,11 @@ class MachineAdapter(Adapter):
             return encode_failure(index, lost)
 
     def _read(self, body: bytes, methods: _Methods) -> tuple[CallCodec, Callable[[Machine, Any], Any], Any]:
-        """Decode a call of one of these methods. Raises `Refused`."""
+        """Decode a call of one of these methods. Raises `_Unreadable`, and `Refused` for another name."""
         try:
             call = decode_call(body)
         except UNDECODABLE:
-            raise Refused("this machine is typed; call it through a MachineClient") from None
+            raise _Unreadable("this machine is typed; call it through a MachineClient") from None
         try:
             if call.name in methods:
                 codec, function = methods[call.name]
@@ -100,8 +117,8 @@ class MachineAdapter(Adapter):
             if not call.name:
                 raise Refused(msgspec.msgpack.decode(call.fields, type=str))
         except (*UNDECODABLE, LayoutMismatch) as problem:
-            raise Refused(f"{call.name} cannot take these arguments: {problem}") from None
-        raise self._unknown(call.name, "command" if methods is self._commands else "query", methods)
+            raise _Unreadable(f"{call.name} cannot take these arguments: {problem}") from None
+        raise self._unknown(call.name, "query" if methods is self._queries else "command", methods)
 
     def _unknown(self, name: str, sort: str, methods: _Methods) -> Refused:
         """Return the refusal of a name that the definition in force lacks."""
@@ -114,12 +131,13 @@ class MachineAdapter(Adapter):
         return Unavailable("the machine has not got its settings from the log yet")
 
     def _screen_for_log(self, body: bytes) -> bytes:
-        """Return a command, or its refusal if it cannot be read."""
-        if self.in_force is not None:
-            try:
-                self._read(body, self._commands)
-            except Refused as refusal:
-                return encode_refused_call(str(refusal))
+        """Return a command, or else its refusal. Either definition may be in force when the command is applied."""
+        try:
+            for methods in self._screens:
+                codec, _, message = self._read(body, methods)
+                codec.check_objects(body, message)
+        except (_Unreadable, Refused, TypeError) as problem:
+            return encode_refused_call(str(problem))
         return body
 
     def end_session(self, session: int) -> None:
@@ -128,8 +146,8 @@ class MachineAdapter(Adapter):
             self.machine.end_session(session)
 
     def events(self) -> list[Any]:
-        """Return the version of each definition that has replaced another one since the last call."""
-        events, self._redefined = self._redefined, []
+        """Return each version that has come into force since the last call."""
+        events, self._new_versions = self._new_versions, []
         return events
 
     # --- definitions
@@ -147,19 +165,18 @@ class MachineAdapter(Adapter):
             return  # a leader that has not yet applied a definition may have proposed another behind it
         put_in_force(self.machine, self.kind, old, definition)
         self._go_by(definition)
-        if old is not None:
-            self._redefined.append(definition.version)
+        if old is None or old.version != definition.version:
+            self._new_versions.append(definition.version)
 
     def _go_by(self, definition: Definition | None) -> None:
         self.in_force = definition
-        self._commands = {}
-        self._queries = {}
-        if definition is not None:
-            for name, handler in self.machine.__zactor_calls__.items():
-                codec = codec_of(handler.message)
-                if codec.level or name in definition.commands:
-                    methods = self._queries if codec.level else self._commands
-                    methods[name] = codec, handler.function
+        running = self.machine.__class__
+        queries = [name for name, handler in running.__zactor_calls__.items() if level_of(handler.message)]
+        self._commands = {} if definition is None else _methods_of(running, definition.commands)
+        self._queries = _methods_of(running, queries)
+        self._screens = [] if definition is None else [self._commands]
+        if definition != self.wanted:
+            self._screens.append(self._wanted_commands)
 
     # --- the state
     def snapshot(self) -> Iterator[bytes]:
@@ -193,7 +210,18 @@ class MachineAdapter(Adapter):
             _, _, name = changed[0].partition(":")
             what = f"the class {name} of the state has changed in version {version} of {self.kind.__name__}"
             raise UnfitCode(f"{what}: {new_version(self.kind, version)}")
-        return Migration(shapes, "", is_upgrade=False).read
+        migration = Migration(shapes, "", is_upgrade=False)
+
+        def read(content: bytes, other: Callable[[int], Any]) -> Any:
+            value = migration.read(content, other)
+            if migration.has_run_factory:
+                raise UnfitCode(
+                    "a new field of the state has a default_factory, which each peer would call on its own; "
+                    "give the field a constant default, and set it in `upgrade`"
+                )
+            return value
+
+        return read
 
     def digest(self) -> int:
         """Return a checksum of the whole state."""
@@ -202,3 +230,8 @@ class MachineAdapter(Adapter):
     def digest_of(self, part: int) -> int:
         """Return a checksum of one part of the state."""
         return digest_of(vars(self.machine), part, self.DIGEST_PARTS)
+
+
+def _methods_of(kind: type[Machine], names: Iterable[str]) -> _Methods:
+    handlers = kind.__zactor_calls__
+    return {name: (codec_of(handlers[name].message), handlers[name].function) for name in names}

@@ -36,6 +36,8 @@ class MachineClient:
     """
 
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
+        if not hasattr(door, "ask_soon"):
+            raise TypeError("a MachineClient needs an actor or an AsyncClient; a Client has an `ask` of its own")
         self.session = SessionClient(door, targets, give_up_s)
 
     @classmethod

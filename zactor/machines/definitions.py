@@ -31,13 +31,14 @@ from zactor.values.stored import Unkeepable, dumps, loads
 class Definition(msgspec.Struct, frozen=True):
     """A machine's `version`, the marks of each command's message and answer, and each attribute's first value.
 
-    `settings` names the attributes whose first values may be changed later. This is a stored format.
+    `settings` has each attribute whose first value may be changed later, and whether the topology gives that value.
+    This is a stored format.
     """
 
     version: int
     commands: dict[str, str]
     attributes: dict[str, bytes]
-    settings: list[str]
+    settings: dict[str, bool]
 
     @property
     def mark(self) -> int:
@@ -59,7 +60,8 @@ def definition_of(kind: type[Machine], settings: dict[str, Any]) -> Definition:
     for name, again in _encoded_attributes(kind, settings).items():
         if again != attributes.get(name):
             raise UserError(f"{kind.__name__}.{name} begins with another value each time, so the peers would differ")
-    return Definition(kind.__zactor_version__, _commands_of(kind), attributes, sorted(description_of(kind).settings))
+    are_given = {name: name in settings for name in sorted(description_of(kind).settings)}
+    return Definition(kind.__zactor_version__, _commands_of(kind), attributes, are_given)
 
 
 def _encoded_attributes(kind: type[Machine], settings: dict[str, Any]) -> dict[str, bytes]:
@@ -139,8 +141,11 @@ def put_in_force(machine: Machine, kind: type[Machine], old: Definition | None, 
     for name, content in new.attributes.items():
         if old is None or name not in old.attributes:
             state.setdefault(name, loads(content))
-        elif name in new.settings and name in state and same(state[name], loads(old.attributes[name])):
-            state[name] = loads(content)  # else the machine has changed the setting, which is state from then on
+        elif name in new.settings and name in state and content != old.attributes[name]:
+            # A default must not replace what the machine has made of its attribute. An operator's value does.
+            is_untouched = same(state[name], loads(old.attributes[name]))
+            if is_untouched or new.settings[name]:
+                state[name] = loads(content)
     if old is not None:
         for step in reversed(running.__mro__):
             if vars(step).get("__zactor_version__", 0) > machine.__zactor_version__:

@@ -94,6 +94,12 @@ class Machine:
         vars(machine).update(copied(defaults, shares_handles=True))
         return machine
 
+    def __init__(self, **settings: Any) -> None:
+        """Take the settings of a machine that a test makes. A peer gives them before, and calls this without any."""
+        for name in settings.keys() - description_of(type(self)).settings.keys():
+            raise TypeError(f"{type(self).__name__} has no setting {name!r}")
+        vars(self).update(settings)
+
     def upgrade(self, version: int) -> None:
         """Convert the state of the base class, which has this `version`. New attributes already have their defaults.
 

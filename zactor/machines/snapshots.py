@@ -1,16 +1,19 @@
 """The snapshot of a typed machine: its attributes in the stored form, in many small parts. Pure.
 
 To encode a large state in one call would keep a peer from its heartbeats for seconds. So a long dict or list is written
-ahead of the value that holds it, in *slices*, and that value has only its number.
+ahead of the value that holds it, in *slices*, and that value has only its number. An object that two places share is
+written ahead in the same way, so that a restored machine shares it, too.
 
-Each record is a `_Slice`, or at the end a `Closing`. A record that is too large for one part continues in the next.
+Each record is a `_Slice`, or at the end a `Closing`. It follows its size, and may continue in the next part.
 """
 
 from __future__ import annotations
 
+import enum
+import functools
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
-from itertools import count, islice
+from collections.abc import Callable, Container, Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -19,7 +22,10 @@ from zactor.machines.definitions import Definition
 from zactor.message import encode
 from zactor.replication.statemachine import Entry
 from zactor.values.changes import Shapes, shapes_of
-from zactor.values.stored import ValueWriter, packed_other
+from zactor.values.classes import field_names
+from zactor.values.copying import is_frozen
+from zactor.values.shapes import is_array_type
+from zactor.values.stored import Unkeepable, ValueWriter, packed_other
 
 SLICE_ITEMS = 1_000
 """The items of a slice. So many objects take about 4 ms."""
@@ -27,10 +33,9 @@ SLICE_ITEMS = 1_000
 SHORT_ITEMS = 32
 """A container of fewer items stays within the value that holds it."""
 
-PART_SIZE = 4 << 20
+PART_SIZE = 256 << 10
 
-_CONTINUED = b"+"
-_LAST = b"."
+_SIZE_BYTES = 8
 
 
 class _Slice(msgspec.Struct, frozen=True, array_like=True):
@@ -49,59 +54,106 @@ class Closing(msgspec.Struct, frozen=True):
 
 
 class _SlicingWriter(ValueWriter):
-    """Writes a container in slices, and likewise the long containers within it."""
+    """Writes containers in slices. `shared` has the ids of the values that are known to stand in several places.
 
-    def __init__(self) -> None:
+    A value that is written ahead has a number. If that is negative, the value is the only item of its container.
+    """
+
+    def __init__(self, shared: Container[int]) -> None:
         super().__init__()
-        self._numbers = count(1)
-        self._items = 0  # in the slice that is being written
+        self._shared = shared
+        self._met: dict[int, Any] = {}  # holding a value keeps its id from being used again
+        self.met_again: set[int] = set()
+        self._numbers: dict[int, int] = {}  # by id
+        self._is_written: dict[int, bool] = {}  # by number; False while its records are being written
+        self._inline: set[int] = set()  # the ids of the slice that is being written, and of a lone item in it
+        self._items = 0  # in that slice
         self._waiting: list[tuple[int, Any]] = []
 
-    def records(self, number: int, container: Any) -> Iterator[bytes]:
-        """Yield the records of a dict or a list, each behind the records that it names."""
+    def records(self, number: int, value: Any) -> Iterator[bytes]:
+        """Yield the records of a dict or a list, or of a lone value, each behind the records that it names."""
+        if number in self._is_written:
+            if not self._is_written[number]:
+                raise Unkeepable(f"a {type(value).__name__} contains itself; let it hold a key instead")
+            return
+        self._is_written[number] = False
+        container = [value] if number < 0 else value
         sort = container.__class__
         items = iter(container.items() if sort is dict else container)
         while some := sort(islice(items, SLICE_ITEMS)):
-            self._items = -len(some)  # the slice itself is never sliced
+            self._inline = {id(some), id(value)} if number < 0 else {id(some)}
+            self._items = 0
             content = self.dumps(some)
             inner, self._waiting = self._waiting, []
             for each in inner:
                 yield from self.records(*each)
-            yield encode(_Slice(number, content))
+            yield encode(_Slice(abs(number), content))
+        self._is_written[number] = True
 
     def _packed(self, value: Any) -> Any:
-        if value.__class__ is dict or value.__class__ is list:
-            if len(value) >= SHORT_ITEMS and self._items + len(value) > SLICE_ITEMS:
-                number = next(self._numbers)
+        identity = id(value)
+        if identity in self._inline:
+            self._inline.remove(identity)
+        elif _may_change(value.__class__):
+            if identity in self._met:
+                self.met_again.add(identity)
+            self._met[identity] = value
+            count = len(value) if value.__class__ is dict or value.__class__ is list else 0
+            is_long = count >= SHORT_ITEMS and self._items + count > SLICE_ITEMS
+            if is_long or identity in self._shared:
+                number = self._numbers.setdefault(identity, (1 + len(self._numbers)) * (1 if is_long else -1))
                 self._waiting.append((number, value))
                 return packed_other(number)
-            self._items += len(value)
+            self._items += count
         return super()._packed(value)
 
 
+@functools.cache
+def _may_change(kind: Any) -> bool:
+    """Return whether the objects of a class can be changed in place."""
+    if issubclass(kind, enum.Enum) or field_names(kind) is None:
+        return kind.__hash__ is None or is_array_type(kind)
+    return not is_frozen(kind)
+
+
 def parts_of(attributes: dict[str, Any], definition: Definition | None, entry: Entry) -> Iterator[bytes]:
-    """Yield the parts of a snapshot. Raises `Unkeepable`."""
-    writer = _SlicingWriter()
+    """Yield the parts of a snapshot. Raises `Unkeepable`.
+
+    Few states share an object, and only the writing finds out. So such a state is written a second time.
+    """
+    writer = _SlicingWriter(())
+    records: deque[bytes] = deque()
     for record in writer.records(0, attributes):
-        yield from _cut(record)
-    yield from _cut(encode(Closing(definition, entry, shapes_of(writer.classes))))
+        records.append(record)
+        yield b""  # the peer may pause between two parts
+    slices: Iterable[bytes] = (records.popleft() for _ in range(len(records)))
+    if writer.met_again:
+        records.clear()
+        writer = _SlicingWriter(writer.met_again)
+        slices = writer.records(0, attributes)
+    yield from _in_parts(slices)
+    yield from _in_parts([encode(Closing(definition, entry, shapes_of(writer.classes)))])
 
 
-def _cut(record: bytes) -> Iterator[bytes]:
-    for start in range(0, len(record), PART_SIZE):
-        end = start + PART_SIZE
-        yield (_CONTINUED if end < len(record) else _LAST) + record[start:end]
+def _in_parts(records: Iterable[bytes]) -> Iterator[bytes]:
+    waiting = bytearray()
+    for record in records:
+        waiting += len(record).to_bytes(_SIZE_BYTES) + record
+        while len(waiting) >= PART_SIZE:
+            yield bytes(waiting[:PART_SIZE])
+            del waiting[:PART_SIZE]
+    yield bytes(waiting)
 
 
 def records_in(parts: Iterable[bytes]) -> tuple[deque[bytes], Closing]:
     """Return the slices of a snapshot, still encoded, and its last record."""
     records: deque[bytes] = deque()
-    pieces = []
+    waiting = bytearray()
     for part in parts:
-        pieces.append(part[len(_LAST) :])
-        if part.startswith(_LAST):
-            records.append(b"".join(pieces))
-            pieces = []
+        waiting += part
+        while len(waiting) >= (end := _SIZE_BYTES + int.from_bytes(waiting[:_SIZE_BYTES])):
+            records.append(bytes(waiting[_SIZE_BYTES:end]))
+            del waiting[:end]
     return records, msgspec.msgpack.decode(records.pop(), type=Closing)
 
 
@@ -110,7 +162,7 @@ def attributes_in(slices: deque[bytes], read: Callable[[bytes, Callable[[int], A
     containers: dict[int, Any] = {}
     while slices:
         each = msgspec.msgpack.decode(slices.popleft(), type=_Slice)
-        items = read(each.items, containers.pop)
+        items = read(each.items, lambda number: containers[number] if number > 0 else containers[-number][0])
         container = containers.setdefault(each.number, items.__class__())
         if isinstance(container, dict):
             container.update(items)

@@ -19,6 +19,7 @@ import msgspec
 
 from zactor.errors import Corrupt, Refused, UserError, is_own_file
 from zactor.storage.journal import RECORD_SIZE_MAX
+from zactor.values.secret import Secret
 
 from .messages import MachineFailed, Unavailable
 from .statemachine import Adapter, Entry, Numbering, Rewindable, StateMachine, Timed, WatchAnswer, Watched
@@ -330,8 +331,8 @@ class MachineGuard:
             return MachineBug(self.machine, method, str(error))
         if isinstance(error, UnfitCode):
             return MachineBug(self.machine, method, f"is refused: {error}")
-        text = traceback.format_exception_only(error)[-1].strip()[:ERROR_LENGTH_MAX]
-        trace = "".join(traceback.format_exception(error))
+        text = Secret.masked(traceback.format_exception_only(error)[-1].strip())[:ERROR_LENGTH_MAX]
+        trace = Secret.masked("".join(traceback.format_exception(error)))
         frames = [each for each in traceback.extract_tb(error.__traceback__) if not is_own_file(each.filename)]
         if frames and method == "apply":  # the outermost is the user's, also if a library has raised
             own = [each for each in frames if each.filename == frames[0].filename][-1]

@@ -74,7 +74,7 @@ class Service:
         self.replica = RequestHandler(actor, self.sessions, lease_ns=lease_ns, may_answers_change=self._may_renumber)
         self.reads = self.reads_class(actor, self, parts.roster)
         self.restored_log = RestoredLog(actor, self, parts.identity_file, parts.roster)
-        self._take_snapshot: Callable[[], None] | None = None
+        self._take_snapshot: Callable[..., None] | None = None
         self.applied = 0
         self.applied_index = 0
         self.time_ns = 0
@@ -116,7 +116,7 @@ class Service:
         self._on_period = on_period
         self._period_ns = 0
 
-    def snapshot_by(self, take_snapshot: Callable[[], None]) -> None:
+    def snapshot_by(self, take_snapshot: Callable[..., None]) -> None:
         """Call `take_snapshot` when an applied entry must not stay in the log. Set this before the first entry."""
         self._take_snapshot = take_snapshot
 
@@ -345,10 +345,11 @@ class Service:
         while self._rewinds and self.applied >= self.floor:
             self._rewinds.pop().reply(None)
         events = self._guard.events()
-        if events and isinstance(self.machine, Adapter):  # its only event is a new definition
-            self._actor.log.info("machine_redefined", version=events[-1], index=index)
+        if events and isinstance(self.machine, Adapter):  # its only event is a new version
+            self._actor.log.info("machine_version", version=events[-1], index=index)
             assert self._take_snapshot is not None, "the member is set up before it applies an entry"
-            self._take_snapshot()  # no restart then needs the class of the former version
+            # No restart and no new peer then needs a former version. And unfit code is refused at a peer's start.
+            self._take_snapshot(keeps_entries=False)
         self.reads.on_events(events)
         self.reads.on_applied()
         self._actor.on_events(events)

@@ -131,9 +131,13 @@ class MachineTrial:
                 f"{command_name()} {self.plugin} snapshot {peer.partition('/')[0]}"
             )
         if isinstance(replayed.machine, Adapter):
+            entry = Entry(state.loan.applied + 1, time.time_ns(), LEADER_SESSION, replayed.machine.definition_entry())
             with self._refusing(f"cannot upgrade the state of {peer}"):
-                definition = replayed.machine.definition_entry()
-                replayed.guard.apply([Entry(state.loan.applied + 1, time.time_ns(), LEADER_SESSION, definition)])
+                twin = self._restored(list(replayed.snapshot()))
+                for each in (replayed, twin):
+                    each.guard.apply([entry])
+                if replayed.guard.digest() != twin.guard.digest():
+                    raise Refused("`upgrade` gives another state each time; it must use no clock and no random number")
         with self._refusing("cannot restore a snapshot of its own"):
             self._restored(list(replayed.snapshot()))
 

@@ -20,6 +20,10 @@ from zactor.message import Message
 from zactor.values.classes import constant_defaults_of
 from zactor.values.codec import UNDECODABLE, check_readable, decoder, encode, encoded, packed, packer, read
 from zactor.values.comparing import same
+from zactor.values.error_texts import failure_of, wire_form
+from zactor.values.secret import parts_in
+from zactor.values.shapes import is_model
+from zactor.values.stored import has_objects
 
 
 class MachineCall(msgspec.Struct, frozen=True, array_like=True):
@@ -102,9 +106,23 @@ class CallCodec:
             self._decode(fields)
         except UNDECODABLE:
             check_readable(self._kind, fields)
+        if self._is_packed:
+            self.check_objects(fields, message)
         defaults = self._defaults
         at_default = [name for name in defaults if same(getattr(message, name), defaults[name])] if defaults else ()
         return encode((self.name, self._layout, msgspec.Raw(fields), at_default))
+
+    def check_objects(self, content: bytes, message: Message[Any]) -> None:
+        """Raise TypeError for a field of the wrong type in an object in the stored form, which no decoder checks."""
+        if self._is_packed and has_objects(content):
+            for each in parts_in(message):
+                if is_model(each.__class__):
+                    try:
+                        each.model_dump(warnings="error")
+                    except ValueError:  # its text has the value, which may be a secret
+                        raise TypeError(
+                            f"{self.name} got a {type(each).__name__} with a field of the wrong type"
+                        ) from None
 
     def decode(self, call: MachineCall) -> Any:
         """Return the message of a call. Raises `LayoutMismatch`, and one of `UNDECODABLE`.
@@ -139,12 +157,12 @@ def encode_refused_call(because: str) -> bytes:
 
 
 def encode_failure(index: int, failure: Failure) -> bytes:
-    """Encode the failure of a call. Half surrogate pairs in its texts are escaped."""
-    texts = [text.encode(errors="backslashreplace").decode() for text in (str(failure), failure.detail)]
-    return encode((index, failure.wire, b"", texts))
+    """Encode the failure of a call. As between actors, recordings get its texts without their secrets."""
+    wire, text, detail = wire_form(failure)
+    return encode((index, wire, b"", (text, detail)))
 
 
 def failure_in(result: MachineResult) -> Failure:
     """Return the exception of a result that has a `failure`."""
     text, detail = msgspec.msgpack.decode(result.value)
-    return Failure.from_wire(result.failure, text, detail)
+    return failure_of(result.failure, text, detail)
