@@ -50,7 +50,7 @@ DESTRUCTIVE = _commands(
     "fs: put restore cp mv rm drain",
     "kv: put delete txn restore load",
     "kv lease: revoke",
-    "paxos: resign reconfigure repair recover",
+    "paxos: resign reconfigure snapshot repair recover",
     "raft: transfer add remove snapshot repair recover",
 )
 """Commands that delete, replace or stop something. If the topology is in doubt, they refuse and ask for `-t`."""
