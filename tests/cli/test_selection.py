@@ -63,11 +63,13 @@ def test_an_event_that_the_run_does_not_have_is_named(simulated: Place) -> None:
     assert simulated.command("zactor logs -r ./seed --event 'zz*'").err == "zactor: there is no event 'zz*' in seed.\n"
 
 
-def test_a_time_that_logs_shows_selects_its_event(simulated: Place) -> None:
-    line = simulated.command("zactor logs -r ./seed").out.splitlines()[2]
+@pytest.mark.parametrize("true_ns", [6_999_999_600, 7_000_000_000, 7_000_000_400])
+def test_a_time_that_logs_shows_selects_its_event(simulated: Place, true_ns: int) -> None:
+    write_log(simulated.folder / "seed", {"event": "late", "hlc": WALL_NS + 3607 * SECOND_NS, "true_ns": true_ns})
+    line = simulated.command("zactor logs -r ./seed").out.splitlines()[-1]
     shown = line.split()[0]
 
-    assert simulated.command(f"zactor logs -r ./seed --since {shown} --until {shown}").out.splitlines()[1:] == [line]
+    assert simulated.command(f"zactor logs -r ./seed --since {shown} --until {shown}").out.splitlines() == [line]
 
 
 @pytest.mark.parametrize(

@@ -38,6 +38,7 @@ SECOND_NS = 1_000_000_000
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _DAY = timedelta(days=1)
 _FRACTION = re.compile(r":\d\d[.,](\d{1,6})")
+_SHOWN_SECONDS = re.compile(r"\d+\.(\d{6})(?: ?s)?")
 
 
 class TimeSpan(NamedTuple):
@@ -92,6 +93,8 @@ class RunTimes:
         return event if self.origin_ns is None else event | {"hlc": self.at_ns(event) + COUNTER_MASK}
 
     def _moment_ns(self, written: str, *, may_come: bool = False) -> int:
+        if self.origin_ns is not None and _SHOWN_SECONDS.fullmatch(written):
+            return self.origin_ns + int(written.rstrip(" s").replace(".", "")) * 1000 - 500  # it was rounded
         with contextlib.suppress(UserError):
             duration_ns = parse_duration(written.removesuffix(" ago") if self.origin_ns is None else written)
             return time.time_ns() - duration_ns if self.origin_ns is None else self.origin_ns + duration_ns
@@ -176,7 +179,7 @@ def warn_of_unknown_node(pattern: str | None, where: Path) -> None:
 
 def _rest_ns(written: str) -> int:
     """Return the nanoseconds below a time's last digit, so that `--until 10:15:00.123` includes that millisecond."""
-    found = _FRACTION.search(written)
+    found = _FRACTION.search(written) or _SHOWN_SECONDS.fullmatch(written)
     return 0 if found is None else int(10 ** (9 - len(found[1]))) - 1
 
 
