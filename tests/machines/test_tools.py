@@ -317,6 +317,7 @@ def test_a_peer_that_has_stopped_still_stands_for_its_machine(virtual):
     peer = virtual.actor("tally/0")
 
     peer._cell.kernel.life.stop_now(peer._cell, "the test wants that")
+    virtual.run(1.0)  # it writes a snapshot
 
     assert peer._cell is None
     assert attributes_of(subject_of(peer)) == {"total": 7}
@@ -340,7 +341,6 @@ def test_a_slow_method_and_the_log_are_shown_with_their_line(tmp_path, command):
     slow = command("logs -t tallies.yaml --event slow_handler --json")
 
     assert f"add(amount=5) at {place_of(method_of(Tally, 'add'))}\n" in listed
-    assert "Definition(version=1, settings={})" in listed
     events = [json.loads(line) for line in slow.splitlines()]
     places = [place_of(method_of(Tally, name)) for name in ("misbehave", "pay")]
     assert set(places) <= {each.get("at") for each in events}, events

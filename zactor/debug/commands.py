@@ -51,8 +51,8 @@ def _typed(body: bytes, shape: BodyShape) -> Any:
         case "call", [str(name), bytes(layout), list(values), *_]:
             fields = _fields_of(values, decoded_layout(layout), shape) or ()
             return NamedValue(name, {each.name: _named(each.value, each.layout, shape) for each in fields})
-        case "call", {"version": int(version), "settings": list(settings), "attributes": dict(attributes)}:
-            given = {name: stored_for_people(attributes[name]) for name in settings}
+        case "call", {"version": int(version), "settings": dict(settings), "attributes": dict(attributes)}:
+            given = {name: stored_for_people(attributes[name]) for name, is_given in settings.items() if is_given}
             return NamedValue("Definition", {"version": version, "settings": given})
         case "result", [int(), "", bytes(layout), answer, *_]:
             return _named(answer, decoded_layout(layout), shape) if layout else answer

@@ -77,7 +77,7 @@ class _SlicingWriter(ValueWriter):
                 raise Unkeepable(f"a {type(value).__name__} contains itself; let it hold a key instead")
             return
         self._is_written[number] = False
-        container = [value] if number < 0 else value
+        container: Any = [value] if number < 0 else value
         sort = container.__class__
         items = iter(container.items() if sort is dict else container)
         while some := sort(islice(items, SLICE_ITEMS)):
