@@ -163,14 +163,14 @@ class Price:
 
 class Echo(Machine):
     @method
-    def echo(self, prices: dict[int, Price], content: Bulk, array: np.ndarray, wide: int) -> tuple[Any, ...]:
+    def echo(self, prices: dict[int, Price], content: Bulk, array: np.ndarray, *, wide: int) -> tuple[Any, ...]:
         return prices, content, array, wide
 
 
 def test_a_call_and_its_answer_hold_what_a_message_holds():
     given = {1: Price(Decimal("1.10"), date(2020, 1, 2))}, b"x" * 100_000, np.arange(30_000), 2**80
 
-    assert same(Driven(Echo).ask(Echo.echo(*given)), given)
+    assert same(Driven(Echo).ask(Echo.echo(*given[:3], wide=given[3])), given)
 
 
 def test_a_test_can_call_the_methods_of_machines_that_share_nothing():

@@ -6,7 +6,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, TypeAlias
 
 import msgspec
+from msgspec.structs import astuple
 
+from zactor.classes.handlers import Handler
 from zactor.errors import Refused
 from zactor.kernel.formats.layouts import LayoutMismatch
 from zactor.kernel.formats.machine_calls import (
@@ -37,8 +39,8 @@ from zactor.values.changes import Migration, Shapes, are_current
 from zactor.values.stored import loads
 from zactor.values.text import did_you_mean
 
-_Methods: TypeAlias = dict[str, tuple[CallCodec, Callable[[Machine, Any], Any]]]
-"""By the name of a method: its codec, and the function that calls it with a message."""
+_Methods: TypeAlias = dict[str, tuple[CallCodec, Callable[..., Any]]]
+"""By the name of a method: its codec, and a function that takes the machine and all fields by position."""
 
 
 class _Unreadable(Exception):
@@ -77,21 +79,20 @@ class MachineAdapter(Adapter):
                 self._define(decode_definition(entry.body))
                 answers.append(b"")
             else:
-                answers.append(self._result(entry.body, self._commands))
+                answers.append(self._result(entry.body, self._commands, entry.index))
         return answers
 
     def query(self, body: bytes) -> bytes:
         """Answer a query. Raises `Unavailable` before the first definition, so that the client asks again."""
         if self.in_force is None:
             raise self._unavailable()
-        return self._result(body, self._queries)
+        return self._result(body, self._queries, self.machine.entry.index)
 
-    def _result(self, body: bytes, methods: _Methods) -> bytes:
+    def _result(self, body: bytes, methods: _Methods, index: int) -> bytes:
         """Run a call. Old and new code must give the same bytes, so no text names the class of the machine."""
-        index = self.machine.entry.index
         try:
             codec, function, message = self._read(body, methods)
-            answer = function(self.machine, message)
+            answer = function(self.machine, *astuple(message))
         except _Unreadable as problem:
             if methods is self._commands:  # the leader has read it, so its client may have an answer
                 raise UnfitCode(f"this code cannot read a command of the log: {problem}") from None
@@ -104,7 +105,7 @@ class MachineAdapter(Adapter):
             lost = MachineFailed(f"{codec.name} has run, but its answer is lost: {problem}")
             return encode_failure(index, lost)
 
-    def _read(self, body: bytes, methods: _Methods) -> tuple[CallCodec, Callable[[Machine, Any], Any], Any]:
+    def _read(self, body: bytes, methods: _Methods) -> tuple[CallCodec, Callable[..., Any], Any]:
         """Decode a call of one of these methods. Raises `_Unreadable`, and `Refused` for another name."""
         try:
             call = decode_call(body)
@@ -135,7 +136,8 @@ class MachineAdapter(Adapter):
         try:
             for methods in self._screens:
                 codec, _, message = self._read(body, methods)
-                codec.check_objects(body, message)
+                if codec.is_packed:
+                    codec.check_objects(body, message)
         except (_Unreadable, Refused, TypeError) as problem:
             return encode_refused_call(str(problem))
         return body
@@ -234,4 +236,12 @@ class MachineAdapter(Adapter):
 
 def _methods_of(kind: type[Machine], names: Iterable[str]) -> _Methods:
     handlers = kind.__zactor_calls__
-    return {name: (codec_of(handlers[name].message), handlers[name].function) for name in names}
+    return {name: (codec_of(handlers[name].message), _by_position(handlers[name])) for name in names}
+
+
+def _by_position(handler: Handler) -> Callable[..., Any]:
+    """Return the method itself, unless it has parameters after `*`."""
+    if handler.shortcut is not None and handler.shortcut[0] is handler.function:
+        return handler.shortcut[1]
+    names = handler.message.__struct_fields__  # type: ignore[attr-defined]
+    return lambda machine, *values: handler.function(machine, handler.message(**dict(zip(names, values, strict=True))))

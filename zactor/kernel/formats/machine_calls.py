@@ -26,7 +26,7 @@ from zactor.values.shapes import is_model
 from zactor.values.stored import has_objects
 
 
-class MachineCall(msgspec.Struct, frozen=True, array_like=True):
+class MachineCall(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A command or a query: the `name` of the method, the `layout` of its message, and the message's `fields`.
 
     `at_default` names the fields that have their defaults. Only those may be unknown to the method that runs.
@@ -39,7 +39,7 @@ class MachineCall(msgspec.Struct, frozen=True, array_like=True):
     at_default: tuple[str, ...] = ()
 
 
-class MachineResult(msgspec.Struct, frozen=True, array_like=True):
+class MachineResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The result of a call, from the state after the command `index`.
 
     If `failure` has the wire name of an exception, `value` has its text and its detail. Else `value` is the answer,
@@ -82,7 +82,8 @@ def level_of(kind: type) -> Any:
 class CallCodec:
     """Encodes and decodes the calls of one method, whose message has the class `kind`, and their answers.
 
-    Each peer does this for each command, so all that depends only on the class is looked up once.
+    Each peer does this for each command, so all that depends only on the class is looked up once. The usual value needs
+    only the encoder or the decoder in C, and `read` or `encoded` takes any other.
     """
 
     def __init__(self, kind: type[Message[Any]]) -> None:
@@ -90,7 +91,7 @@ class CallCodec:
         self.level = level_of(kind)
         self._kind = kind
         self._layout = layout_of(kind).text
-        self._is_packed = packer(kind) is not None
+        self.is_packed = packer(kind) is not None
         self._decode = decoder(kind)
         self._defaults = constant_defaults_of(kind)
         self._answer: Any = type(None) if kind.answer is None else kind.answer
@@ -101,12 +102,12 @@ class CallCodec:
 
     def encode(self, message: Message[Any]) -> bytes:
         """Encode a call. Raises TypeError for an argument that cannot be sent, or that has the wrong type."""
-        fields = encoded(packed(message, self._kind) if self._is_packed else message)
+        fields = encoded(packed(message, self._kind) if self.is_packed else message)
         try:
             self._decode(fields)
         except UNDECODABLE:
             check_readable(self._kind, fields)
-        if self._is_packed:
+        if self.is_packed:
             self.check_objects(fields, message)
         defaults = self._defaults
         at_default = [name for name in defaults if same(getattr(message, name), defaults[name])] if defaults else ()
@@ -114,7 +115,7 @@ class CallCodec:
 
     def check_objects(self, content: bytes, message: Message[Any]) -> None:
         """Raise TypeError for a field of the wrong type in an object in the stored form, which no decoder checks."""
-        if self._is_packed and has_objects(content):
+        if has_objects(content):
             for each in parts_in(message):
                 if is_model(each.__class__):
                     try:
@@ -130,7 +131,10 @@ class CallCodec:
         An actor ignores a field that its class lacks. But a new client's command may reach the old version.
         """
         if call.layout == self._layout:
-            return read(self._decode, self._kind, call.fields)
+            try:
+                return self._decode(call.fields)
+            except msgspec.ValidationError:
+                return read(self._decode, self._kind, call.fields)
         how = reading(self._kind, call.layout)
         if unknown := how.left_out.difference(f"{call.name}.{name}" for name in call.at_default):
             raise LayoutMismatch(f"the version that runs has no {min(unknown)}")
@@ -138,13 +142,19 @@ class CallCodec:
 
     def encode_answer(self, index: int, answer: object) -> bytes:
         """Return the result with an answer. Raises TypeError for a value that cannot be sent."""
-        plain = packed(answer, self._answer) if self._is_answer_packed else answer
-        return encoded((index, "", self._answer_layout, plain))
+        result = index, "", self._answer_layout, packed(answer, self._answer) if self._is_answer_packed else answer
+        try:
+            return encode(result)
+        except (OverflowError, UnicodeEncodeError):
+            return encoded(result)
 
     def decode_answer(self, result: MachineResult) -> Any:
         """Return the answer in a result. Raises `LayoutMismatch`, and one of `UNDECODABLE`."""
-        if result.layout in (self._answer_layout, b""):
-            return read(self._decode_answer, self._answer, result.value)
+        if not result.layout or result.layout == self._answer_layout:
+            try:
+                return self._decode_answer(result.value)
+            except msgspec.ValidationError:
+                return read(self._decode_answer, self._answer, result.value)
         return mapping_decoder(self._answer, reading(self._answer, result.layout))(result.value)
 
 
