@@ -149,7 +149,7 @@ PLACES = {
         " speakers stalls stamps telemetry vitals watchdog"
     ),
     ("zactor.live.net", "zactor.live.net"): "curve ipc tcp_monitor zmtp",
-    ("zactor.machines", "zactor.machines"): "definitions machine snapshots",
+    ("zactor.machines", "zactor.machines"): "adapter definitions machine snapshots",
     ("zactor.plugins", "zactor.plugins"): "apart clashes import_path import_scan kept_code libraries registry",
     ("zactor.recording", "zactor.recording"): (
         "boundlogs entities extract fields file handlers machines objects scan search values vitals"
