@@ -234,6 +234,9 @@ def test_an_invariant_gets_the_machines(command, machine):
 
     assert re.search(r"is_round: tally/\d has 31\n", said)
     assert re.search(r"add\(amount=5\).* total: 25 -> 31", said)
+    assert f"after add(amount=5) at {place_of(method_of(machine, 'add'))}" in said
+    [replay] = re.findall(r"replay tally/\d .*--stop-at \S+", said)
+    assert re.search(r"total\W+25\b", command(replay))
 
 
 @pytest.mark.parametrize("is_installed", [False, True])

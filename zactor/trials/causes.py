@@ -28,7 +28,7 @@ from zactor.debug.shown import TEXT_LENGTH_MAX, own_message, text_of
 from zactor.errors import AskTimeout, ConnectionLost, UserError
 from zactor.kernel.addresses import place_in
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, mails_of, sender_name
-from zactor.kernel.formats.machine_calls import machine_of
+from zactor.kernel.formats.machine_calls import MachineStep, machine_of
 from zactor.kernel.formats.wire import decode_frame, unbundled
 from zactor.kernel.scheduler import Kernel
 from zactor.message import SEQUENCE_BITS, Message, Opaque, encode, format_id
@@ -72,6 +72,7 @@ class ActorInput(msgspec.Struct, kw_only=True):
     is_opaque: bool = False  # whether the actor takes the message without reading it, as a balancer does
     source: int | None = None  # the input during which the message or the answer was sent, or the timer was set
     handler: int | None = None  # for an answer or a result: the input whose handler waits for it
+    applies: int | None = None  # the input with the first command that a state machine applies during this one
     logs: list[Log] = []
 
 
@@ -101,6 +102,9 @@ class Examination(msgspec.Struct, kw_only=True):
             handled = next(iter(asks), None)
             if asks and asks[-1].place:
                 after += f", by {asks[-1].text} at {asks[-1].place}" if asks[1:] else f" at {asks[-1].place}"
+        elif (command := self.inputs.get(last.applies or 0)) is not None:
+            handled = command
+            after = described(command)
         elif handled is not None and handled is not last:
             after += f" in the handler of {described(handled)}"
         if handled is None or not (handled.address and handled.id):
@@ -199,6 +203,7 @@ class _Witness:
     def __init__(self, result: SeedResult) -> None:
         self.found = Examination()
         self.texts = _Texts()
+        self.submits: dict[tuple[int, int], int] = {}  # by session and sequence number: the last input with that submit
         self._wrong_ns = result.wrong_ns
         self._evidence = {(end.client, end.at_ns) for end in result.evidence}
         self._sim: Simulation | None = None
@@ -222,6 +227,12 @@ class _Witness:
             self._look = world.sim.after
             world.sim.after = self._after_pass
         kernel.tap = _InputTap(world, self)
+        kernel.hooks.around_machine = self._around_machine
+
+    def _around_machine(self, step: MachineStep, call: Callable[[], Any]) -> Any:
+        if self._current is not None and self._current.applies is None and step.submits:
+            self._current.applies = self.submits.get(step.submits[0])
+        return call()
 
     def hear(self, log: Log) -> None:
         """Keep a fault, or a log event of the current input."""
@@ -379,15 +390,18 @@ class _InputTap:
         @functools.wraps(function)
         def watched(actor: Actor, *values: Any) -> Any:
             for mail in mails_of(cell.kernel.current):
-                self._witness.add(self._world, self._message(cell, mail))
+                step = step_in(cell, mail.message)
+                given = self._message(cell, mail, step)
+                self._witness.add(self._world, given)
+                if step is not None:
+                    self._witness.submits |= dict.fromkeys(step.submits, given.number)
             return function(actor, *values)
 
         return watched
 
-    def _message(self, cell: Cell, mail: Mail) -> ActorInput:
+    def _message(self, cell: Cell, mail: Mail, step: MachineStep | None) -> ActorInput:
         is_timer = mail.id in self._timers
         self._timers.discard(mail.id)
-        step = step_in(cell, mail.message)
         return ActorInput(
             actor=cell.name,
             place="" if step is None else ShownStep(step).place,
