@@ -131,6 +131,19 @@ def test_an_upgrade_waits_for_the_last_peer_and_runs_at_one_index(simulated, gro
     assert all(simulated.logged("snapshot_taken", name) for name in group.names)
 
 
+@pytest.mark.parametrize(("other_code", "count"), [(StoreV1, 2), (StoreV2, 1)])
+def test_a_stop_takes_a_snapshot_unless_the_peers_run_different_code(simulated, group_of, other_code, count):
+    group = group_of("raft")
+    group.ask(StoreV1.append("a", "1"))
+    group.deploy("store/1", other_code)
+
+    cell = simulated.actor("store/0")._cell
+    cell.kernel.life.stop_now(cell, "the test wants that")
+    simulated.run(1.0)
+
+    assert len(simulated.logged("snapshot_taken", "store/0")) == count  # the first one has the first definition
+
+
 def test_a_peer_says_when_its_code_has_waited_for_long(simulated, group_of):
     group = group_of("raft")
     group.ask(StoreV1.append("a", "1"))
