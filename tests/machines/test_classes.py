@@ -284,6 +284,12 @@ def test_the_text_of_a_bug_has_no_secret(monkeypatch):
     assert "hunter" not in str(bug.value) + bug.value.trace
 
 
+def test_a_query_that_cannot_be_read_is_refused():
+    refusal = failure_in(decode_result(Driven(StoreV1).adapter.query(b"rubbish")))
+
+    assert "call it through a MachineClient" in str(refusal)
+
+
 def test_a_query_cannot_run_a_command():
     peer = Driven(StoreV1)
 

@@ -1,11 +1,25 @@
 """A typed machine in the simulator: on Raft, on Paxos, and on Paxos with separate roles."""
 
 import sys
+from pathlib import Path
 
 import pytest
 
 from tests.machines.stores import Item, StoreV1, StoreV2
-from zactor import Actor, Failure, MachineClient, OutcomeUnknown, Refused, Replicated, method, query
+from zactor import (
+    Actor,
+    Client,
+    Failure,
+    Machine,
+    MachineClient,
+    OutcomeUnknown,
+    Refused,
+    Replicated,
+    launch,
+    method,
+    query,
+)
+from zactor.cli.main import run as zactor
 from zactor.judges import History
 from zactor.judges.judge import judge_named, model_named
 from zactor.kernel.queries.inspection import early_warnings
@@ -262,3 +276,31 @@ def test_an_upgrade_under_faults_stays_linearizable(monkeypatch, protocol):
 @pytest.mark.parametrize("seed", range(2, 42))
 def test_an_upgrade_stays_linearizable_in_many_seeds(monkeypatch, protocol, seed):
     upgrade_under_faults(monkeypatch, protocol, seed)
+
+
+class Sessions(Machine):
+    ended = 0
+
+    @method
+    def begin(self) -> None: ...
+
+    @query
+    def count(self) -> int:
+        return self.ended
+
+    def end_session(self, session: int) -> None:
+        self.ended += 1
+
+
+@pytest.mark.live
+def test_a_program_and_the_command_end_their_sessions(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    group = f"{{kind: raft.peer, replicas: 2, settings: {{machine: '{__file__}:Sessions'}}}}"
+    Path("group.yaml").write_text(f"name: sessions\nnodes:\n  group: {group}")
+    with launch("group.yaml", folder=tmp_path / ".zactor") as client:
+        with Client("group.yaml") as other:
+            other.ask("group", Sessions.begin(), 60)
+        assert zactor(["ask", "-t", "group.yaml", "group", "begin", "--timeout", "60s"]) == 0
+        assert zactor(["ask", "-t", "group.yaml", "group/1", "count", "--timeout", "60s"]) == 0
+        assert capsys.readouterr().out.split() == ["null", "2"]
+        assert client.ask("group", Sessions.count(), 60) == 2

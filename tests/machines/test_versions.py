@@ -162,6 +162,25 @@ def test_an_edit_in_place_is_refused_with_the_way_to_write_it(changes, error):
         restore()
 
 
+def counting(*fields):
+    """Return a machine whose command answers with an object that has these fields."""
+    answer = dataclasses.make_dataclass("Count", [(name, int, 0) for name in fields])
+
+    def count(self):
+        return answer(**{name: len(name) for name in fields})
+
+    count.__annotations__ = {"return": answer}
+    return type("Counter", (Machine,), {"count": method(count)})
+
+
+def test_a_client_reads_an_answer_of_another_version_and_a_peer_refuses_that_change():
+    old, new = counting("a"), counting("new", "a")
+
+    assert vars(Driven(new).ask(old.count())) == {"a": 1}
+    with pytest.raises(UserError, match="a type of count has changed"):
+        Driven(new, Driven(old).snapshot())
+
+
 def test_an_attribute_with_a_stored_value_cannot_go():
     with pytest.raises(UserError, match="the attribute values is gone"):
         Driven(edited(values=None), snapshot_of(StoreV1))

@@ -241,7 +241,8 @@ def _methods_of(kind: type[Machine], names: Iterable[str]) -> _Methods:
 
 def _by_position(handler: Handler) -> Callable[..., Any]:
     """Return the method itself, unless it has parameters after `*`."""
-    if handler.shortcut is not None and handler.shortcut[0] is handler.function:
-        return handler.shortcut[1]
+    if handler.shortcut is not None:
+        _, direct = handler.shortcut
+        return direct
     names = handler.message.__struct_fields__  # type: ignore[attr-defined]
     return lambda machine, *values: handler.function(machine, handler.message(**dict(zip(names, values, strict=True))))
