@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import mmap
 import os
 import struct
 from array import array
@@ -156,6 +157,8 @@ class RecordingScan:
             self.damaged = scanner.scan(content, segments)
             self.content = scanner.bodies
         self.names = [self.body(place).decode(errors="replace") for place in array("Q", names)]
+        if isinstance(content, mmap.mmap) and memoryview(content).readonly:
+            content.madvise(mmap.MADV_DONTNEED)  # a mapped file: few of its bodies are ever read
 
     def __len__(self) -> int:
         return len(self.rows) // MESSAGE.size

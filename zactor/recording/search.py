@@ -79,8 +79,12 @@ class SegmentCache:
         self.read_bytes += len(content)
         self._size += len(content)
         while self._size > CACHE_BYTES and self._segments:
-            self._size -= len(self._segments.pop(next(iter(self._segments))))
+            self.drop(next(iter(self._segments)))
         self._segments[key] = content
+
+    def drop(self, key: tuple[Path, int]) -> None:
+        """Forget the segment with this path and offset."""
+        self._size -= len(self._segments.pop(key, b""))
 
 
 class _RecordIndex(NamedTuple):
@@ -170,6 +174,8 @@ class EntrySearch:
             at = content.tell()
             content.write(memoryview(self._content(number))[start:end])
             segments.append((self.segments[number].ordinal, at, content.tell()))
+            if number < stretches[-1][0] and len(content) > CACHE_BYTES // 2:  # or much would be in memory twice
+                self._cache.drop((self.path, self.segments[number].offset))
         return RecordingScan(self.path, (content, segments))
 
     # --- searches

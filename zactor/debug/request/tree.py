@@ -126,9 +126,8 @@ class RequestTree:
         self.cut_causes: set[int] = set()
         """The messages of which an effect is left out that is no timer."""
         self._earlier: dict[int, int] = {}
-        wanted = set(rows.causes)
-        if len(wanted) > MESSAGES_MAX:
-            wanted = self._part_of(rows, number, part_max or MESSAGES_MAX)
+        is_large = len(rows.causes) > MESSAGES_MAX
+        wanted = self._part_of(rows, number, part_max or MESSAGES_MAX) if is_large else set(rows.causes)
         sightings = sorted(rows.sightings(wanted), key=lambda each: each.row.id != number)
         self._sightings = sightings
         others = rows.rows if any(traces.hosts.values()) else ()
@@ -181,9 +180,8 @@ class RequestTree:
             wanted.update(by_cause[start:end][: part_max - len(wanted)])
         label_of = functools.cache(lambda kind, target, flags: (kind, target, bool(flags & TIMER)))
         ids = map(itemgetter(0), rows.fields("id"))
-        labels: dict[int, Label] = dict(
-            zip(ids, starmap(label_of, rows.fields("kind", "target", "flags")), strict=True)
-        )
+        labels: dict[int, Any] = dict.fromkeys(causes)  # this shares the keys
+        labels.update(zip(ids, starmap(label_of, rows.fields("kind", "target", "flags")), strict=True))
         self._earlier[oldest] = _ticks_before(oldest, rows, labels)
         for each in wanted:
             labels.pop(each, None)
