@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Container, Iterable, Iterator
+from operator import attrgetter
 from typing import NamedTuple
 
 from zactor.debug.blame import TIMEOUTS, batch_size, is_in_hook
@@ -335,7 +336,7 @@ def link_effects(messages: list[RunMessage]) -> dict[RunMessage, RunMessage]:
     by_id = {each.id: message for message in messages for each in (message, *message.tries)}
     copies = {(each.id, each.target): each for each in messages if by_id[each.id] is not each}
     effects: dict[RunMessage | None, list[RunMessage]] = {}
-    for message in sorted(messages, key=lambda each: (each.id, each.target)):
+    for message in sorted(messages, key=attrgetter("id", "target")):
         cause = copies.get((message.cause, message.sender)) or by_id.get(message.cause)
         effects.setdefault(None if message.id == message.root else cause, []).append(message)
     causes = {}

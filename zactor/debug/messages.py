@@ -63,17 +63,17 @@ class Messages:
         self.homes: dict[int, str] = {}
         """For the name of an entity: the instance that has served it. Each such instance gives it a name of its own."""
         ids, flags, targets, causes = _each(self._fields(), ("id", "flags", "target", "cause"))
-        self._keys = np.where(flags & ATTEMPT, causes, ids)  # the id of each row's message
+        is_attempt = flags & ATTEMPT != 0
+        self._keys = np.where(is_attempt, causes, ids) if is_attempt.any() else ids  # the id of each row's message
         main, left = self._paired(ids, flags, targets)
         self._sorted_ids = ids[main]
         sent, came = self._sending(main, left, flags[main])
         order = np.argsort(sent, kind="stable")
         self._by_id = np.empty(len(order), "i4")  # the row of each entry of `_sorted_ids`
         self._by_id[order] = np.arange(len(order), dtype="i4")
-        self._main = main = main[order]
-        self._left = left[order]
-        self.sent = sent[order]
-        self.came = came[order]
+        for column in (main, left, sent, came):
+            column[:] = column[order]
+        self._main, self._left, self.sent, self.came = main, left, sent, came
         self.id, self.flags, self.target, self.cause = (each[main] for each in (ids, flags, targets, causes))
         self.sender, self.kind, self.handled, self.answered = _each(
             self._fields(main), ("sender", "kind", "handled", "answered")

@@ -47,7 +47,7 @@ def requests_in(
     sightings: list[Sighting] = []
     troubled: dict[int, int] = {}  # the root of each message that may have ended badly
     for scan in whole_scans(traces) if scans is None else scans:
-        if not traces.is_running and scan.is_damaged:
+        if scans is None and not traces.is_running and scan.is_damaged:  # this reads the whole file
             traces.damaged.add(scan.process)
         sightings += (scan.sighting(each, has_bodies=False) for each in _chosen(traces, scan, name, conditions))
         troubled |= _troubled(scan, join) if finds_failures else {}
@@ -60,7 +60,8 @@ def requests_in(
         ids, its_causes, roots, flags = map(scan.table.column, ("id", "cause", "root", "flags"))
         for index in scan.outer(scan.table.where("root", told | troubled_roots)):
             number = its_causes[index] if flags[index] & ATTEMPT else ids[index]
-            causes[ids[index]] = its_causes[index]
+            if finds_failures:
+                causes[ids[index]] = its_causes[index]
             if number not in chosen and (number in troubled or (roots[index] in told and not flags[index] & TIMER)):
                 sightings.append(scan.sighting(index, has_bodies=False))
         del ids, its_causes, roots, flags
