@@ -267,15 +267,17 @@ class NodeAsker:
         try:
             with only_shipped():
                 kind = self._kind_of(first.name)
-                machine_of(kind, first.settings)  # a user's machine is described by its process, too
-                self._classes[first.kind] = kind
+                machine = machine_of(kind, first.settings)
         except (ForeignCode, UserError) as problem:
             if isinstance(problem, UserError) and not registry.is_file(
                 first.kind
             ):  # else only its kept code has the file
                 raise
             return await self._answer(instances, Describe(node=""))
-        return Describe(node=first.name).answered(self._classes[first.kind])
+        if hasattr(machine, "__zactor_calls__"):  # only its process knows which version runs
+            return await self._answer(instances, Describe(node=""))
+        self._classes[first.kind] = kind
+        return Describe(node=first.name).answered(kind)
 
     async def _answer(self, instances: list[Instance], query: Message[A], *, may_fail: bool = True) -> A:
         """Return the answer to a query about the kind of some instances, from one of their processes if possible.
