@@ -29,6 +29,13 @@ class Oven(Actor):
     def burst(self) -> None:
         os._exit(3)
 
+class Shop(Actor):
+    oven: Ref[Oven]
+
+    @method
+    def order(self) -> None:
+        self.tell(self.oven, Oven.burn())
+
 class Baker(Workload):
     oven: Ref[Oven]
 
@@ -113,6 +120,22 @@ def test_a_tell_is_unknown_without_the_log_of_its_process(runs, tmp_path, capsys
     assert "the log of oven is missing" in listed.err
     assert RunFolder(run).gaps == ["the log of oven is missing"]
     assert "failures at oven (no log)" in " ".join(said(capsys, "why", "-r", run).out.split())
+
+
+@pytest.mark.live
+def test_a_request_is_not_ok_if_its_tell_has_never_left_for_a_process_that_is_down():
+    with closing(Place()) as place:
+        write_project(place.folder)
+        shop = "  shop: {kind: ./oven.py:Shop, links: {oven: spare}}\nsim:"
+        (place.folder / "topology.yaml").write_text(TOPOLOGY.replace("sim:", shop))
+        place.shell("zactor up -d; zactor send spare burst")
+        place.shell("until zactor logs | grep -q process_restarting; do sleep 0.1; done")
+        place.shell("zactor ask shop order; zactor down || true")
+        [run] = place.folder.glob(".zactor/bakery/runs/*-*")
+
+        [order] = [each for each in requests_in(RunFolder(run).traces) if each.node == "shop"]
+
+    assert order.has_failure
 
 
 @pytest.mark.live

@@ -274,7 +274,8 @@ def test_an_outbox_that_is_lost_is_named_for_each_subscriber(simulated: Simulate
     simulated.run(1)
 
     lost = {target: count for (*_, target), count in named(simulated.logged("dead_letters")).items()}
-    assert lost == {"a": waiting, "b": waiting - 1}
+    alone = Counter(each["target"] for each in simulated.logged("dead_letter"))
+    assert Counter(lost) + alone == {"a": waiting, "b": waiting - 1}
     assert_balanced(simulated.kernel("sensor"))
 
 

@@ -144,13 +144,19 @@ class DeadLetterCounts:
         if reason_of(reason, wire, mail.ask, repeated=is_repeated(mail.message)) == TAKEN_BACK:
             kernel.dead[TAKEN_BACK] += 1
             return
-        name = shown_name(mail.message)
+        self._add_one(reason, shown_name(mail.message), sender_name(mail), target, mail, error)
+
+    def _add_one(
+        self, reason: str, name: str, sender: str | None, target: str, mail: Mail | Letter, error: object = None
+    ) -> None:
+        """Count one dead letter. By itself it is logged with its root, so that a trace finds it."""
+        kernel = self._kernel
         if kernel.hooks.witness is not None:
-            kernel.hooks.witness.undelivered(reason, name, sender_name(mail) or "", target, 1, str(error or ""))
+            kernel.hooks.witness.undelivered(reason, name, sender or "", target, 1, str(error or ""))
         count = kernel.dead[reason] + 1
         is_power_of_two = count.bit_count() == 1
         if count > LOUD_DEAD_LETTERS and not is_power_of_two:
-            self._sum_up(reason, name, sender_name(mail) or "", target, mail.id, 1)
+            self._sum_up(reason, name, sender or "", target, mail.id, 1)
             return
         self.flush()  # the counts in the log must only grow
         kernel.dead[reason] += 1
@@ -160,7 +166,7 @@ class DeadLetterCounts:
             "id": format_id(mail.id),
             "cause": format_id(mail.cause) if mail.cause else None,
             "root": format_id(mail.root or mail.id),
-            "sender": sender_name(mail),
+            "sender": sender,
             "target": target,
             "count": kernel.dead[reason],
         }
@@ -208,7 +214,12 @@ class DeadLetterCounts:
                 counted = reason_of_unsent(reason, lane, kind, letter)
                 for name in targets_of(target):
                     self._kernel.unsent -= 1 + letter.count
-                    self.add(counted, kind, sender, name, letter.id + letter.count, 1 + letter.count)
+                    if letter.ask is None and counted != TAKEN_BACK:  # no recording has this tell
+                        self._add_one(counted, _short_name(kind), sender, name, letter)
+                        if letter.count:
+                            self.add(counted, kind, sender, name, letter.id + letter.count, letter.count)
+                    else:
+                        self.add(counted, kind, sender, name, letter.id + letter.count, 1 + letter.count)
         self.flush()
 
     def level(self, reason: str, target: str) -> str:
