@@ -246,7 +246,7 @@ def upgrade_under_faults(patch, protocol, seed):
         group.ask(StoreV1.append("warm", ""))
         for name in clerks:
             stage.actor(name).history = history
-            stage.tell(name, Clerk.work(stage.actor(name).now_ns() + 34 * 10**9))
+            stage.tell(name, Clerk.work(stage.actor(name).now_ns() + 40 * 10**9))
         stage.trouble(20.0, "pause", "partition", "cut", "slow", "slow_disk", "step")
         for name in stage.rng.sample(group.names, 3) + stage.rng.sample(group.names, 3):
             stage.run(1.0 + stage.rng.random() * 3)
