@@ -16,7 +16,7 @@ from zactor.debug.replay import Replay
 from zactor.debug.request.tree import RequestTree
 from zactor.debug.requests import RequestMessages
 from zactor.debug.run import RunFolder
-from zactor.debug.trace import Traces
+from zactor.debug.trace import MISSES_MAX, Traces
 from zactor.debug.whatif import WhatIf
 from zactor.debug.where import WhereCondition
 from zactor.errors import UserError
@@ -87,6 +87,29 @@ class Clumsy(Actor):
             raise ValueError("no")
 
 
+class DoneAgain(Message[None]):
+    left: int
+
+
+class Starter(Actor):
+    worker: Ref[Done]
+
+    @on
+    def begin(self, message: Begin) -> None:
+        self.tell(self.worker, Done(number=7))
+        self.after(0.001, DoneAgain(left=message.count))
+
+    @on
+    def again(self, message: DoneAgain) -> None:
+        if message.left:
+            self.after(0.001, DoneAgain(left=message.left - 1))
+
+
+class Sink(Actor):
+    @on
+    def done(self, message: Done) -> None: ...
+
+
 class Expire(Message[None]):
     order: int
 
@@ -137,6 +160,12 @@ def recorded(folder: Path, count: int, *processes: dict[str, type[Actor]], size:
 
 def last(traces: Traces, name: str, *conditions: str) -> Any:
     return traces.last_of(name, [WhereCondition(each) for each in conditions])
+
+
+def test_a_message_is_found_behind_any_number_of_messages_with_a_longer_name(tmp_path):
+    traces = recorded(tmp_path, 2 * MISSES_MAX, {"starter": Starter, "sink": Sink})
+    assert traces.text_of(last(traces, "Done")) == "Done(number=7)"
+    assert last(traces, "DoneAg") is None
 
 
 @pytest.mark.extra
