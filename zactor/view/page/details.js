@@ -4,7 +4,7 @@ import { toneOf } from "./filter.js";
 import { item, lineRow, list, messageRow, way } from "./rows.js";
 import { ASK, FAR, NO_CAUSE, TIMER } from "./run.js";
 import { errorIn, states } from "./states.js";
-import { brief, copyButton, duration, fill, h, number, own, quoted } from "./text.js";
+import { brief, command, duration, fill, h, number, own, quoted } from "./text.js";
 import { change, chooseRequest, including, page, view } from "./view.js";
 
 const CAUSES_SHOWN = 3;
@@ -73,7 +73,7 @@ function ofMessage(run, row) {
     part("Changes", isHandled && changes(run, row)),
     part(
       "Replay to just before it",
-      isHandled && command("replay", `${run.replay[0]} ${quoted(target)} --stop-at ${id} ${run.replay[1]}`),
+      isHandled && command(`${run.replay[0]} ${quoted(target)} --stop-at ${id} ${run.replay[1]}`, { id: "replay" }),
     ),
   ];
 }
@@ -82,7 +82,7 @@ function ofMessage(run, row) {
 function changes(run, row) {
   const [replay, folder] = run.replay;
   const words = `${replay} ${quoted(run.targetOf(row))} --changes --message ${run.idOf(row)} ${folder}`;
-  const typed = command("changes-command", words);
+  const typed = command(words, { id: "changes-command" });
   if (!run.canReplay) return [soft("This command shows them, and so does a page of view --replay:"), typed];
   const shown = h("div", { id: "changes", "aria-live": "polite" }, soft("The receiver is being replayed."));
   run.changesOf(row).then(({ inputs, notes }) => {
@@ -118,11 +118,6 @@ function code(source, event) {
     lines.length ? h("pre.source", { tabindex: 0 }, lines) : soft(`${source.name} is not at this place on this computer.`),
     source.isNewer && soft("The file has changed since the run began."),
   ];
-}
-
-function command(id, text) {
-  const shown = h("pre", { id }, text);
-  return [shown, copyButton(shown, text)];
 }
 
 function ofLine(run, line) {

@@ -6,7 +6,7 @@ import { readColours } from "./paint.js";
 import { attendRequests, showAllRequests, showPane, showRequests } from "./requests.js";
 import { Ended, Outdated, ask, readRun } from "./run.js";
 import { attendSide, showSide } from "./side.js";
-import { $, counted, duration, fill, h, number, own, safe, speak } from "./text.js";
+import { $, counted, duration, fill, h, isShortcut, number, own, safe, speak } from "./text.js";
 import { attendTimeline, repaint, showTimeline } from "./timeline.js";
 import { NO_CHOICE, NO_FILTER, around, change, isFiltered, isFollowing, page, readAddress, view } from "./view.js";
 
@@ -186,14 +186,7 @@ function attend() {
     },
   };
   addEventListener("keydown", event => {
-    if (
-      !keys[event.key] ||
-      event.target.closest("input, select, dialog") ||
-      event.ctrlKey ||
-      event.metaKey ||
-      event.altKey
-    )
-      return;
+    if (!keys[event.key] || event.target.closest("input, select, dialog") || isShortcut(event)) return;
     event.preventDefault();
     keys[event.key]();
   });

@@ -1,6 +1,6 @@
 // Fits the map into its panel. Buttons, keys and the wheel zoom it, and a drag or the scroll bars move it.
 
-import { $, clamp } from "./text.js";
+import { $, clamp, isShortcut } from "./text.js";
 
 const SCALE_MAX = 2,
   STEP = 1.5;
@@ -42,7 +42,7 @@ export function attendZoom() {
   $("map-fit").onclick = () => zoomMap(0);
   $("map-panel").onkeydown = event => {
     const factor = { "+": STEP, "=": STEP, "-": 1 / STEP, 0: 0 }[event.key];
-    if (factor !== undefined && !(event.ctrlKey || event.metaKey || event.altKey)) zoomMap(factor);
+    if (factor !== undefined && !isShortcut(event)) zoomMap(factor);
   };
   map.onwheel = event => {
     if (!event.ctrlKey && !event.metaKey) return; // a pinch on a touchpad comes with Ctrl

@@ -24,7 +24,7 @@ const COLUMNS = {
   flags: Uint8Array,
 };
 const ID = /^\d{1,4}\.\d{1,4}\.\d{1,13}$/;
-const CHUNKS_KEPT = 200;
+const PARTS_KEPT = 200;
 const ENDS = ["process_restarting", "went_down"];
 
 export class Outdated extends Error {}
@@ -46,16 +46,17 @@ async function part(reading, name) {
   return new Response(new Response(bytes).body.pipeThrough(new DecompressionStream("gzip")));
 }
 
+const jsonPart = async (reading, name) => (await part(reading, name)).json();
+
 export async function readRun() {
   const reading = document.getElementById("part-run") ? "" : await (await ask("reading")).json();
   const columns = part(reading, "columns").then(answer => answer.arrayBuffer());
-  return new Run(reading, ...(await Promise.all([part(reading, "run").then(answer => answer.json()), columns])));
+  return new Run(reading, ...(await Promise.all([jsonPart(reading, "run"), columns])));
 }
 
 class Run {
-  #chunks = new Map();
+  #parts = new Map();
   #changes = new Map();
-  #waterfalls = new Map();
   #requests;
   listingMs = 0;
 
@@ -154,15 +155,15 @@ class Run {
 
   /** Returns the fields and answers of the messages in the chunk that has a row. */
   chunkOf(row) {
-    const index = Math.floor(row / this.chunk);
-    if (!this.#chunks.has(index)) {
-      if (this.#chunks.size >= CHUNKS_KEPT) this.#chunks.delete(this.#chunks.keys().next().value);
-      this.#chunks.set(
-        index,
-        part(this.reading, `contents/${index}`).then(answer => answer.json()),
-      );
+    return this.#keptPart(`contents/${Math.floor(row / this.chunk)}`);
+  }
+
+  #keptPart(name) {
+    if (!this.#parts.has(name)) {
+      if (this.#parts.size >= PARTS_KEPT) this.#parts.delete(this.#parts.keys().next().value);
+      this.#parts.set(name, jsonPart(this.reading, name));
     }
-    return this.#chunks.get(index);
+    return this.#parts.get(name);
   }
 
   async contentOf(row) {
@@ -171,9 +172,8 @@ class Run {
 
   requests() {
     const began = performance.now();
-    return (this.#requests ??= part(this.reading, "requests").then(answer => {
+    return (this.#requests ??= jsonPart(this.reading, "requests").finally(() => {
       this.listingMs = performance.now() - began;
-      return answer.json();
     }));
   }
 
@@ -184,9 +184,7 @@ class Run {
       const limit = `A saved page has waterfalls for at most ${(await this.requests()).savedMax} requests`;
       return { problem: `${limit}: the failed and the slowest, unless they are huge. This command shows this one:` };
     }
-    const read = async () => (await part(this.reading, `request/${id}`)).json();
-    if (!this.#waterfalls.has(id)) this.#waterfalls.set(id, read());
-    return this.#waterfalls.get(id);
+    return this.#keptPart(`request/${id}`);
   }
 
   /** Returns what a message has changed in its receiver, which the server replays: see `replays.py`. */

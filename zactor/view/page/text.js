@@ -40,10 +40,14 @@ export function fill(element, ...children) {
 /** Keeps right-to-left letters of a user's text from moving the text around it. */
 export const own = text => h("bdi", { dir: "ltr" }, text);
 
+/** Returns whether a key was pressed for the browser, and not for the page. */
+export const isShortcut = event => event.ctrlKey || event.metaKey || event.altKey;
+
 export const speak = text => fill($("spoken"), text);
 
-/** Returns a button that copies a text. Where the browser forbids that, the element `shown` is left selected. */
-export function copyButton(shown, text) {
+/** Returns a command, and a button that copies it. Where the browser forbids that, the command is left selected. */
+export function command(text, attributes = {}) {
+  const shown = h("pre", attributes, text);
   const onclick = async ({ target }) => {
     getSelection().selectAllChildren(shown);
     const word = await navigator.clipboard?.writeText(text).then(
@@ -53,7 +57,7 @@ export function copyButton(shown, text) {
     fill(target, word ?? "Selected: press Ctrl-C");
     speak(target.textContent);
   };
-  return h("button", { onclick }, "Copy");
+  return [shown, h("button", { onclick }, "Copy")];
 }
 
 export const number = value => `${value}`.replace(/\B(?=(\d{3})+$)/g, ",");

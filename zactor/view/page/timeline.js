@@ -1,7 +1,7 @@
 // The timeline follows mouse, fingers and keys.
 
 import { AXIS, Picture, fadeable, paintOverview, unfaded } from "./paint.js";
-import { $, clamp, counted, duration, fill, h, own, speak } from "./text.js";
+import { $, clamp, counted, duration, fill, h, isShortcut, own, speak } from "./text.js";
 import {
   NO_CHOICE,
   around,
@@ -164,7 +164,7 @@ export function attendTimeline() {
   );
   $("stage").onkeydown = event => {
     const act = MOVES[event.key] ?? CHOICES[event.key];
-    if (!act || event.ctrlKey || event.metaKey || event.altKey) return;
+    if (!act || isShortcut(event)) return;
     event.preventDefault();
     act();
     if (event.key in MOVES) speak(`${summary()}, from ${page.run.clock(span()[0])}`);

@@ -2,7 +2,7 @@
 
 import { rank } from "./filter.js";
 import { lineRow, list } from "./rows.js";
-import { $, clamp, copyButton, counted, duration, fill, h, number, own, quoted } from "./text.js";
+import { $, clamp, command, counted, duration, fill, h, number, own, quoted } from "./text.js";
 import { NO_CHOICE, change, chooseMessage, page, view } from "./view.js";
 
 const DEPTH_MAX = 10;
@@ -16,10 +16,9 @@ export function showPath(pairs) {
 }
 
 export function waterfall(request) {
-  const command = `${page.run.trace} ${quoted(view.request)} ${page.run.replay[1]}`;
   if (request.problem) {
-    const typed = h("pre", { id: "trace-command" }, command);
-    return h("article", {}, h("p", {}, own(request.problem)), typed, copyButton(typed, command));
+    const words = `${page.run.trace} ${quoted(view.request)} ${page.run.replay[1]}`;
+    return h("article", {}, h("p", {}, own(request.problem)), command(words, { id: "trace-command" }));
   }
   const axis = h("div.times", {}, ...["0", duration(request.duration)].map(label => h("span", {}, label)));
   const heads = [h("th", {}, "Message"), h("th.node", {}, "Node"), h("th.took", {}, "Took"), h("th.bars", {}, axis)];

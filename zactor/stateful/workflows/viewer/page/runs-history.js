@@ -1,7 +1,7 @@
 // One run: where it stands, its history as a timeline, its feed, and commands. `run_details.py` has the data.
 
 import { chip, choices, dated, lasting, link } from "./runs-parts.js";
-import { $, clamp, copyButton, counted, fill, h, number, own } from "./text.js";
+import { $, clamp, command, counted, fill, h, number, own } from "./text.js";
 
 const FIRST_SHOWN = 10;
 const LAST_SHOWN = 40;
@@ -169,8 +169,7 @@ function code({ file, line, first, text }) {
 }
 
 function commands(all) {
-  return Object.entries(all).map(([title, text]) => {
-    const shown = h("pre", {}, text);
-    return h("div.command", { role: "group", "aria-label": title }, h("b", {}, title), shown, copyButton(shown, text));
-  });
+  return Object.entries(all).map(([title, text]) =>
+    h("div.command", { role: "group", "aria-label": title }, h("b", {}, title), command(text)),
+  );
 }
