@@ -6,13 +6,11 @@ user's object and its methods. The machines that zactor ships have none, and cos
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.formats.machine_calls import MachineStep
-from zactor.kernel.formats.timeline import LAP_NS
-from zactor.kernel.queries.inspection import SLOW_EVERY_NS, SLOW_NS
+from zactor.kernel.queries.machine_steps import MachineSteps
 
 from .machine_guard import MachineGuard, class_of_machine
 from .statemachine import Adapter, Entry
@@ -20,19 +18,16 @@ from .statemachine import Adapter, Entry
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
 
-R = TypeVar("R")
-
 
 class MachineWatch:
     """Passes commands and queries to the `guard` of the machine in `cell`. `kind` and `own` are the user's."""
 
     def __init__(self, cell: Cell, guard: MachineGuard) -> None:
-        self._cell = cell
         self._guard = guard
         self.kind = class_of_machine(guard.machine)
         self._adapter = guard.machine if isinstance(guard.machine, Adapter) else None
         self.own: Any = guard.machine if self._adapter is None else self._adapter.machine
-        self._singly_until_ns = 0  # after a slow batch, each command of a typed machine is timed alone
+        self._steps = MachineSteps(cell, self._step, self._described)
 
     @property
     def has_state(self) -> bool:
@@ -44,31 +39,14 @@ class MachineWatch:
 
         A machine of bytes always gets the whole batch, since its result may depend on the bounds of batches.
         """
-        kernel = self._cell.kernel
-        is_singly = kernel.hooks.around_machine is not None or kernel.now_ns < self._singly_until_ns
-        if self._adapter is None or not is_singly:
-            return self._call(self._guard.apply, entries, sequences)
+        if self._adapter is None or not self._steps.wants_single_commands():
+            return self._steps.call(self._guard.apply, entries, sequences)
         pairs = zip(entries, sequences, strict=True)
-        return [self._call(self._guard.apply, [entry], [sequence])[0] for entry, sequence in pairs]
+        return [self._steps.call(self._guard.apply, [entry], [sequence])[0] for entry, sequence in pairs]
 
     def query(self, body: bytes) -> bytes:
         """Do `MachineGuard.query`."""
-        return self._call(self._guard.query, body, ())
-
-    def _call(self, method: Callable[[Any], R], given: Sequence[Entry] | bytes, sequences: Iterable[int]) -> R:
-        kernel = self._cell.kernel
-        if kernel.hooks.around_machine is not None:
-            result: R = kernel.hooks.around_machine(self._step(given, sequences), partial(method, given))
-            return result
-        began_ns = kernel.world.now_ns()
-        try:
-            return method(given)
-        finally:
-            busy_ns = kernel.world.now_ns() - began_ns
-            if busy_ns > LAP_NS:
-                kernel.slow.add_part(began_ns, busy_ns, partial(self._described, self._step(given, sequences)))
-            if busy_ns > SLOW_NS:
-                self._singly_until_ns = began_ns + 2 * SLOW_EVERY_NS
+        return self._steps.call(self._guard.query, body, ())
 
     def _step(self, given: Sequence[Entry] | bytes, sequences: Iterable[int]) -> MachineStep:
         if isinstance(given, bytes):

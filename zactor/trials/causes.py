@@ -227,7 +227,7 @@ class _Witness:
             self._look = world.sim.after
             world.sim.after = self._after_pass
         kernel.tap = _InputTap(world, self)
-        kernel.hooks.around_machine = self._around_machine
+        world.hooks.around_machine = self._around_machine
 
     def _around_machine(self, step: MachineStep, call: Callable[[], Any]) -> Any:
         if self._current is not None and self._current.applies is None and step.submits:
