@@ -18,6 +18,6 @@ def test_no_field_is_misread_and_each_message_is_handled_or_counted() -> None:
 
 
 def test_fields_that_are_found_by_their_place_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.kernel.versions._decoder", lambda kind, _how: decoder(kind))
+    monkeypatch.setattr("zactor.kernel.versions.mapping_decoder", lambda kind, _how: decoder(kind))
 
     assert "was misread" in result_of(0).because
