@@ -17,8 +17,8 @@ of their attributes are a stored format: rename or move none, and give a new att
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Sequence
+from collections import OrderedDict, deque
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol, TypeVar, cast
 
@@ -302,7 +302,10 @@ class SessionClient:
     # the clients in `nodes/kv` and `nodes/files` raise this field. This class resets it for another group.
     _seen = 0
     _seen_before = 0  # the same of the former groups
-    _marks: dict[Mark, None] | None = None  # changes wait for these
+    # Changes wait for these marks, oldest first. Only the newest mark holds a new change, so a closed mark that holds
+    # changes stays until all earlier marks are closed. Invariant: the first mark is open.
+    _marks: dict[Mark, None] | None = None
+    _is_search_planned = False
 
     def __init__(self, door: Caller, targets: Ref[Any] | Sequence[Ref[Any]], give_up_s: TimeSpan = GIVE_UP_S) -> None:
         self._door = door
@@ -347,7 +350,9 @@ class SessionClient:
         still unanswered.
         """
         change = _Change(self, body, self._marks)
-        if not self._marks and self._session is not None and self._session.make_room():
+        if self._marks:
+            self._plan_searches()
+        elif self._session is not None and self._session.make_room():
             change.join(self._gather(self._session, len(body)))
         return change
 
@@ -556,14 +561,34 @@ class SessionClient:
 
     def _begin_mark(self, mark: Mark) -> None:
         """Let a mark hold back each change that begins from now on."""
-        self._marks = {**(self._marks or {}), mark: None}
+        self._marks = self._marks or OrderedDict()  # a `dict` would search for its first key after many deletions
+        self._marks[mark] = None
 
-    def _end_mark(self, mark: Mark, held: Iterable[_Change]) -> None:
-        """Send the changes that a mark has `held`, unless another mark holds them, or the window is full."""
-        self._marks = {each: None for each in self._marks or () if each is not mark}
-        for change in held:
-            if change.release(mark) and self._session is not None and self._session.make_room():
-                change.join(self._gather(self._session, change.size))
+    def _end_mark(self, mark: Mark) -> None:
+        """Note that a mark is closed. Send the changes that wait for no other mark, unless the window is full."""
+        assert self._marks, "the mark was open"
+        if not mark.is_holding:
+            del self._marks[mark]
+        while self._marks and not (first := next(iter(self._marks))).is_open:
+            del self._marks[first]
+            for change in first.take_held():
+                if change.release(first) and self._session is not None and self._session.make_room():
+                    change.join(self._gather(self._session, change.size))
+
+    def _plan_searches(self) -> None:
+        """Let held changes be sent when the places are known, also if nobody awaits a change or a place."""
+        if not self._is_search_planned:
+            self._door.ask_soon(self._begin_searches)
+            self._is_search_planned = True
+
+    def _begin_searches(self) -> None:
+        """At the end of a turn, look for the place of each mark for which a change waits."""
+        self._is_search_planned = False
+        marks = list(self._marks or ())
+        while marks and not marks[-1].is_holding:
+            marks.pop()
+        for mark in marks:
+            mark.begin_search()
 
     @property
     def _leader_search(self) -> _LeaderSearch:
@@ -695,7 +720,7 @@ class _Change:
         self._body = body
         self._submit: _Submit | None = None
         self._place = 0
-        self._marks = dict(marks) if marks else None  # the change waits until these know their places
+        self._marks = {next(reversed(marks)): None} if marks else None  # the marks that hold the change
         for mark in self._marks or ():
             mark.hold(self)
 
@@ -743,8 +768,8 @@ class _Change:
         """Raises `Unavailable` or the like if no leader answers. The change was not sent then."""
         if self._marks:
             budget = search.new_budget()
-            for mark in list(self._marks):
-                await mark.wait(budget)
+            while self._marks and (marks := self._client._marks):
+                await next(iter(marks)).wait(budget)
 
     def own(self, answers: tuple[bytes, ...]) -> bytes:
         """Return this change's answer among those of its submit."""
@@ -821,7 +846,7 @@ class Mark:
     A mark holds changes back until it has its place, or is closed.
     """
 
-    _is_search_planned = False
+    _is_closed = False
 
     def __init__(self, client: SessionClient, body: bytes, index_in: Callable[[bytes], int]) -> None:
         self._client = client
@@ -841,22 +866,34 @@ class Mark:
     def _leader_search(self) -> _LeaderSearch:
         return self._client._leader_search
 
+    @property
+    def is_open(self) -> bool:
+        """Whether the mark still looks for its place."""
+        return not self._is_closed and self in (self._client._marks or ())
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether the mark holds a change back."""
+        return bool(self._held)
+
     def hold(self, change: _Change) -> None:
-        """Let a change be sent when the place is known, also if nobody awaits the change or the place."""
-        if not self._is_search_planned and not self._is_asking:
-            self._leader_search.door.ask_soon(self._begin_search)
-            self._is_search_planned = True
+        """Hold a change back, until this mark and all earlier marks are closed."""
         self._held[change] = None
 
-    def _begin_search(self) -> None:
-        """Look for the place at the end of a turn, unless the caller has awaited its change and so looks itself."""
-        self._is_search_planned = False
-        if self._held and not self._is_asking:
+    def take_held(self) -> list[_Change]:
+        """Return the changes that the mark has held, in their order."""
+        held = list(self._held)
+        self._held = {}
+        return held
+
+    def begin_search(self) -> None:
+        """Look for the place, unless somebody awaits the place or a change, and so looks already."""
+        if not self._is_asking:
             self._drive(self._search())
 
     def _drive(self, search: Coroutine[Any, Any, None]) -> None:
         """Run a search up to its next wait, and go on by a callback, since no handler and no task awaits a search."""
-        if not self._is_open:
+        if not self.is_open:
             search.close()
             return
         try:
@@ -890,15 +927,15 @@ class Mark:
         return self._found
 
     async def wait(self, budget: RetryBudget) -> None:
-        """Wait until the mark holds no change back any more. Raises one of `RETRIED` when the budget is used up."""
-        while self._is_asking and self._is_open:
+        """Wait until the mark is closed. Raises one of `RETRIED` when the budget is used up."""
+        while self._is_asking and self.is_open:
             if not budget.left_s:
                 raise Unavailable(
                     "the change was not sent, because no leader answers. This client has called `watch`, and delays "
                     "its changes until a leader confirms the start of the watch, so that the watch cannot miss them"
                 )
             await self._leader_search.door.sleep(TURN_S)
-        if not self._is_open:
+        if not self.is_open:
             return
         self._is_asking = True
         try:
@@ -912,17 +949,13 @@ class Mark:
         self.close()
 
     def close(self) -> None:
-        """Let the changes go that the mark holds back."""
-        if not self._is_open:
+        """Stop looking for the place. The changes that the mark holds go when all earlier marks are closed, too."""
+        if not self.is_open:
             return
         for answer in (self._first, *self._others):
             forget(answer)
-        self._client._end_mark(self, self._held)
-        self._held = {}
-
-    @property
-    def _is_open(self) -> bool:
-        return self in (self._client._marks or ())
+        self._is_closed = True
+        self._client._end_mark(self)
 
     async def _ask(self, budget: RetryBudget) -> LogPlace:
         client = self._client

@@ -39,8 +39,8 @@ SHARED = (
     Mutant(
         "a later change overtakes a watch from now",
         CLIENT,
-        "_Change(self, body, self._marks)\n        if not self._marks and",
-        "_Change(self, body, None)\n        if",
+        "_Change(self, body, self._marks)\n        if self._marks:",
+        "_Change(self, body, None)\n        if False:",
     ),
     Mutant(
         "`changed` ends with the first part of its search",

@@ -8,6 +8,7 @@ import pytest
 
 from nodes.kv import KvClient
 from nodes.kv import operations as op
+from nodes.kv.watcher import Watcher
 from tests.nodes.kv.cluster import KINDS, Town
 from zactor import AsyncClient, Ref
 from zactor.replication.messages import Unavailable
@@ -198,3 +199,33 @@ def test_such_a_put_is_also_sent_by_an_async_client(town: Town) -> None:
         return [(await kv.get(b"key")).value, (await anext(watch)).items[0].value]
 
     assert town.stage.run(story) == [b"second", b"first"]
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize("closed", [(), (0,), (1,), (3, 2), (3, 2, 1, 0)])
+def test_each_of_several_watches_has_the_put_that_follows_it(
+    town: Town, closed: tuple[int, ...], is_cut_off: bool
+) -> None:
+    town.get(lambda kv: kv.put(b"opens", b"the session"))
+
+    async def watch_and_put_in_turns(kv: KvClient):
+        watches = []
+        for number in range(4):
+            watches.append(Watcher(kv._session, op.WatchFrom(b"key")))
+            kv.put(b"key", b"%d" % number)
+        for number in closed:
+            watches[number].close()
+        return watches
+
+    if is_cut_off:
+        town.stage.partition("user", *town.names, "other")
+    watches = town.get(watch_and_put_in_turns)
+    town.stage.run(0.5)
+    town.stage.heal()
+    town.stage.run(8)
+
+    assert town.get(lambda kv: kv.get(b"key"), "other").value == b"3"
+    assert not town.stage.actor("user")._client._session._marks
+    for number in {0, 1, 2, 3} - set(closed):
+        items = town.get(lambda kv, watch=watches[number]: watch.poll(1)).items
+        assert b"%d" % number in [item.value for item in items]
