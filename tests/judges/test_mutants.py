@@ -50,7 +50,7 @@ GUIDES = {
     "what others are appended to is not seen": ("{*values, *needs.values()}", "{*values}"),
     "an unknown dequeue may take nothing": ("not state or state[0] not in taken", "False"),
     "an unknown dequeue takes what was not taken": ("if not ordered or (taker is None and unsure):", "if not ordered:"),
-    "what was dequeued later was enqueued before": ("each.end < taken_from", "each.end > taken_from"),
+    "what was dequeued later was enqueued before": ("after_takers(taken_from)", "after_takers(NEVER)"),
     "what was dequeued about then was enqueued before": ("else taker.start\n", "else taker.end + 2\n"),
     "two may take the same": ("(other is not item or value not in values)", "other is item"),
     "what nobody took was never enqueued": ("if item.end == NEVER and item.call", "if item.call"),

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 import random
+from collections.abc import Collection
 
 import pytest
 
 from tests.judges.generators import SERVICES, simulate
 from tests.judges.notation import drawn
 from zactor.errors import UserError
+from zactor.judges import History, Operation, sessions
 from zactor.judges.convergence import judge_convergence
 from zactor.judges.sessions import (
     GUARANTEES,
@@ -133,6 +136,90 @@ def test_what_is_linearizable_keeps_every_guarantee(seed: int) -> None:
     operations = simulate(random.Random(seed), SERVICES["register"], clients=5, count=100, keys="xyz")
 
     assert judge_sessions(operations, GUARANTEES).word == "ok"
+
+
+def test_true_is_another_value_than_1() -> None:
+    history = History(itertools.count().__next__)
+    for value in (1, True):
+        history.complete(history.invoke("a", "write", value))
+    history.complete(history.invoke("a", "read"), 1)
+
+    assert judge_sessions(history.operations(), GUARANTEES).word == "violation"
+
+
+def lagging_history(rng: random.Random, count: int) -> list[Operation]:
+    """Six clients of a store with two keys. A few reads return an older value, and some writes get no answer."""
+    history = History(itertools.count().__next__)
+    values: dict[str, list[int | None]] = {"x": [None], "y": [None]}
+    running: dict[int, tuple[int, int | None]] = {}
+    for number in range(count):
+        client = rng.randrange(6)
+        key = rng.choice("xy")
+        if client in running:
+            operation, result = running.pop(client)
+            if rng.random() < 0.9:
+                history.complete(operation, result)
+        elif rng.random() < 0.5:
+            running[client] = history.invoke(f"c{client}", "write", number, key=key), None
+            values[key].insert(len(values[key]) - (len(values[key]) > 1 and rng.random() < 0.1), number)
+        else:
+            seen = rng.choice(values[key][-6:]) if rng.random() < 0.15 else values[key][-1]
+            running[client] = history.invoke(f"c{client}", "read", key=key), seen
+    return history.operations()
+
+
+def breaks_by_definition(operations: list[Operation], guarantees: Collection[str]) -> bool:
+    """Work out all that each operation has seen, and then look for an order of the writes that fits the reads."""
+    sources = {each.call.arguments[0]: each for each in operations if each.call.function == "write"}
+    seen: dict[Operation, set[Operation]] = {}  # by a write: what comes with it; by a read: all that it has seen
+
+    def seen_by(one: Operation) -> set[Operation]:
+        if one not in seen:
+            is_read = one.call.function == "read"
+            wanted = {"write": READ_YOUR_WRITES, "read": MONOTONIC_READS}
+            if not is_read:
+                wanted = {"write": MONOTONIC_WRITES, "read": WRITES_FOLLOW_READS}
+            own = [each for each in operations if each.client == one.client and each.completed is not None]
+            earlier = [
+                each for each in own if each.completed < one.invoked and wanted[each.call.function] in guarantees
+            ]
+            if is_read and one.call.result is not None:
+                earlier.append(sources[one.call.result])
+            seen[one] = set().union(*map(seen_by, earlier), () if is_read else [one])
+        return seen[one]
+
+    before: dict[Operation | None, set[Operation]] = {}
+    for one in operations:
+        if one.call.function == "write" or one.completed is not None:
+            last = one if one.call.function == "write" else sources.get(one.call.result)
+            before.setdefault(last, set()).update(
+                each for each in seen_by(one) - {last} if each.call.key == one.call.key
+            )
+    if before.pop(None, None):
+        return True
+    while first := [write for write, earlier in before.items() if not earlier & before.keys()]:
+        del before[first[0]]
+    return bool(before)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("spare_bits", [1, 256])
+def test_the_judge_agrees_with_the_definitions_also_while_it_forgets_writes(spare_bits: int, monkeypatch) -> None:
+    monkeypatch.setattr(sessions, "_SPARE_BITS", spare_bits)
+    words = []
+    for seed in range(150):
+        rng = random.Random(seed)
+        operations = lagging_history(rng, 150)
+        guarantees = rng.sample(GUARANTEES, rng.choice((1, 2, 3, 4, 4)))
+        sources = {each.call.arguments[0]: each.id for each in operations if each.call.function == "write"}
+        reads = [each for each in operations if each.call.function == "read" and each.completed is not None]
+        found = sessions._contradicts(
+            operations, {each.id: sources.get(each.call.result, -1) for each in reads}, guarantees
+        )
+
+        assert found == breaks_by_definition(operations, guarantees), seed
+        words.append(found)
+    assert len(words) / 4 < sum(words) < len(words) * 3 / 4
 
 
 # --- convergence

@@ -18,7 +18,7 @@ from typing import Any
 from msgspec import structs
 
 from zactor.judges.history import Call
-from zactor.judges.search import NEVER, CallFacts, Guard, SearchItem, after
+from zactor.judges.search import NEVER, CallFacts, Guard, SearchItem, after_those_ended
 
 
 # --- a value that is overwritten
@@ -108,17 +108,16 @@ def shown_of_queue(items: Sequence[SearchItem], ordered: bool) -> CallFacts:
     unsure = [item for item in items if item.call.function == "dequeue" and not item.call.known]
     if len({item.call.arguments for item in enqueues}) < len(enqueues):
         return CallFacts()
-    guards: dict[int, Guard] = {item.id: partial(_head_is_free, frozenset(taken)) for item in unsure}
+    guards: dict[int, Guard] = {item.id: partial(_head_is_free, taken.keys()) for item in unsure}
     ids = {item.call.arguments[0]: item.id for item in enqueues}
     # Each dequeue under the id of its enqueue: the times of the dequeues order the enqueues.
-    takers = [item._replace(id=ids[value]) for value, item in taken.items() if value in ids]
+    after_takers = after_those_ended(item._replace(id=ids[value]) for value, item in taken.items() if value in ids)
     for enqueue in enqueues:
         taker = taken.get(enqueue.call.arguments[0])
         if not ordered or (taker is None and unsure):
             continue  # an unknown dequeue may have taken the value
         taken_from = NEVER if taker is None else taker.start
-        before = [each for each in takers if each.end < taken_from]
-        guards[enqueue.id] = after(before)  # values are dequeued in the order in which they were enqueued
+        guards[enqueue.id] = after_takers(taken_from)  # values are dequeued in the order in which they were enqueued
     absent = {item.id for item in enqueues if item.end == NEVER and item.call.arguments[0] not in taken}
     return CallFacts(contrary, absent, guards)
 

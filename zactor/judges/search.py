@@ -23,11 +23,12 @@ The search uses no recursion, and pauses after each slice of steps, so that seve
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Collection, Generator, Hashable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from typing import Any, NamedTuple
 
 from zactor.errors import UserError
@@ -154,18 +155,24 @@ def waiting(items: Iterable[tuple[Hashable, SearchItem]]) -> dict[int, Guard]:
         finished = [item for item in own if item.end != NEVER]
         overlap = any(one.end > other.start for one, other in pairwise(finished))
         optional = [item for item in own if item.end == NEVER]
-        for item in own if overlap else optional:
-            before = [each for each in finished if each.end < item.start]
-            if before:
-                guards[item.id] = after(before)
+        after = after_those_ended(finished)
+        guards.update((item.id, after(item.start)) for item in (own if overlap else optional))
     return guards
 
 
-def after(items: Collection[SearchItem]) -> Guard:
-    """Return a guard that allows a call only after all these calls are done."""
-    latest = max((each.start for each in items), default=-1)
-    # A call that ended before the latest call began is done before the latest call anyway.
-    return partial(_are_done, frozenset(each.id for each in items if each.end > latest))
+def after_those_ended(items: Iterable[SearchItem]) -> Callable[[int], Guard]:
+    """Return a function that makes the guard for a time: all of these calls that end before that time are done."""
+    by_end = sorted(items, key=lambda item: item.end)
+    ends = [item.end for item in by_end]
+    latest_starts = list(accumulate((item.start for item in by_end), max, initial=-1))
+
+    def after(time: int) -> Guard:
+        count = bisect_left(ends, time)
+        # A call that ended before the latest call began is done before the latest call anyway.
+        first = bisect_right(ends, latest_starts[count])
+        return partial(_are_done, frozenset(item.id for item in by_end[first:count]))
+
+    return after
 
 
 def _are_done(wanted: AbstractSet[int], _state: Any, done: AbstractSet[int]) -> bool:
