@@ -12,6 +12,7 @@ import contextlib
 import functools
 import gc
 import importlib
+import os
 import re
 import shlex
 import signal
@@ -32,6 +33,8 @@ from zactor.system.support import IS_LINUX
 from zactor.values import error_texts, masking
 
 gc.set_threshold(COLLECT_AFTER, 20, 100)  # already while tests are imported: see `pytest_collection_finish`
+
+os.environ["PYTHON_CPU_COUNT"] = "1"  # the tests use all cores already, so `zactor sim` would gain nothing by workers
 
 PART = pytest.StashKey[Part | str | None]()
 SET = pytest.StashKey[str | None]()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import math
-import os
 import random
 import re
 import signal
@@ -20,6 +19,7 @@ from tests.fuzz.jobs import SEEDS_MAX, CampaignJob, Failure, Hunt, Job, UnitChec
 from tests.fuzz.ledger import Ledger
 from tests.fuzz.workers import ENDING_SIGNALS, Pool
 from tests.support.mutants import ROOT
+from zactor.system.own_process import usable_cores
 
 FAILED, INTERRUPTED = 1, 130
 
@@ -77,7 +77,7 @@ def _parser(campaigns: Sequence[Campaign]) -> argparse.ArgumentParser:
     only("--mutants", nargs="?", const="", metavar="TEXT", help="hunt mutants: all, or those with this in their names")
     only("--no-mutants", action="store_true", help="run campaigns, as is the default")
     add("--units", action="store_true", help="hunt mutants, and run the unit tests with each: up to minutes for each")
-    add("-j", dest="jobs", type=_count, default=_cores(), metavar="N", help="seeds at a time; default: all cores")
+    add("-j", dest="jobs", type=_count, default=usable_cores(), metavar="N", help="seeds at a time; default: all cores")
     return parser
 
 
@@ -107,10 +107,6 @@ def _seeds(text: str) -> range:
     if not seeds:
         raise argparse.ArgumentTypeError(f"expected a seed such as 17, or a range such as 1..20, not {text!r}")
     return seeds
-
-
-def _cores() -> int:
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
 def _is_named(campaign: Campaign, names: Sequence[str]) -> bool:

@@ -1,9 +1,10 @@
-"""Calls about this process: its parent and descendants, its memory, and its command line."""
+"""Calls about this process: its parent and descendants, its memory, its cores, and its command line."""
 
 from __future__ import annotations
 
 import _thread
 import contextlib
+import math
 import os
 import signal
 from collections.abc import Callable
@@ -78,6 +79,17 @@ def resident_bytes() -> int:
     import resource
 
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss  # in bytes there, by getrusage(2)
+
+
+def usable_cores(quota_file: Path = Path("/sys/fs/cgroup/cpu.max")) -> int:
+    """Return how many cores this process may use, by its affinity and its container's quota, or `PYTHON_CPU_COUNT`."""
+    if (given := os.environ.get("PYTHON_CPU_COUNT", "")).isdecimal():
+        return max(1, int(given))
+    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    with contextlib.suppress(OSError, ValueError):  # no control group, or the quota "max"
+        quota_us, period_us = map(int, quota_file.read_text().split())
+        cores = min(cores, math.ceil(quota_us / period_us))
+    return cores
 
 
 def shown_command_line() -> bytes:

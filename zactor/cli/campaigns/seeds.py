@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import multiprocessing
 import os
 import signal
@@ -11,10 +12,11 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout, suppress
 from itertools import islice
 from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
@@ -76,6 +78,15 @@ class SeedReport(msgspec.Struct, frozen=True):
     warning: str = ""
     long_run: SeedResult | None = None
     lack: str = ""
+
+
+class _WorkerOutcome(NamedTuple):
+    """A worker's report of a seed, and the texts that the seed has printed. A breakpoint leaves no report."""
+
+    number: int
+    report: SeedReport | None
+    output: str
+    errors: str
 
 
 def name_of(seed: int) -> str:
@@ -156,17 +167,19 @@ def _never_swallowing_ctrl_c() -> Iterator[None]:
 
 
 def in_workers(
-    given: GivenTopology, numbers: Iterator[int], options: SeedOptions, jobs: int, *, as_json: bool = False
+    given: GivenTopology, topology: Topology, numbers: Iterator[int], options: SeedOptions, jobs: int
 ) -> Generator[SeedReport, None, None]:
-    """Run seeds in `jobs` processes. At Ctrl-C, yield those that are finished, end the processes, and raise again."""
+    """Run seeds in `jobs` processes, and print each seed's output before its report is yielded.
+
+    A seed that reaches a `breakpoint()` runs again in this process, which has the terminal. At Ctrl-C, yield the seeds
+    that are finished, end the processes, and raise again.
+    """
     others = set(multiprocessing.active_children())
     reader, writer = multiprocessing.Pipe(duplex=False)
     with _ctrl_c_held():
         threading.Thread(target=_print_warnings, args=(reader,), daemon=True).start()
-    pool = ProcessPoolExecutor(
-        jobs, multiprocessing.get_context("spawn"), _begin_worker, (os.getpid(), writer, as_json)
-    )
-    waiting: deque[Future[SeedReport]] = deque()
+    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), _begin_worker, (os.getpid(), writer))
+    waiting: deque[Future[_WorkerOutcome]] = deque()
     try:
         while True:
             with _ctrl_c_held():  # a terminal signals all processes, and each worker would print a traceback
@@ -174,16 +187,22 @@ def in_workers(
                     waiting.append(pool.submit(_run_in_worker, given, number, options))
             if not waiting:
                 return
-            report = waiting[0].result()
+            outcome = waiting[0].result()
             waiting.popleft()
-            yield report
+            if outcome.report is None:
+                yield from in_this_process(topology, [outcome.number], options, story=False, as_json=False)
+                continue
+            print(outcome.output, end="", flush=True)
+            print(outcome.errors, end="", file=sys.stderr)
+            yield outcome.report
     except KeyboardInterrupt:
-        yield from [each.result() for each in waiting if each.done() and each.exception() is None]
+        finished = [each.result().report for each in waiting if each.done() and each.exception() is None]
+        yield from filter(None, finished)
         raise
     except BrokenProcessPool:
         raise UserError(
             "one of the parallel simulation processes has died, perhaps for lack of memory; run the remaining seeds "
-            "without -j"
+            "with -j 1"
         ) from None
     finally:
         for worker in set(multiprocessing.active_children()) - others if waiting else ():
@@ -192,10 +211,8 @@ def in_workers(
         writer.close()
 
 
-def _begin_worker(parent: int, warnings: Connection, as_json: bool) -> None:
+def _begin_worker(parent: int, warnings: Connection) -> None:
     die_with_parent(parent)
-    if as_json:
-        sys.stdout = sys.stderr
     SPIN_WARNINGS.forward = warnings.send  # a pipe does not mix such short writes
 
 
@@ -216,9 +233,16 @@ def _ctrl_c_held() -> Iterator[None]:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-def _run_in_worker(given: GivenTopology, number: int, options: SeedOptions) -> SeedReport:
+def _run_in_worker(given: GivenTopology, number: int, options: SeedOptions) -> _WorkerOutcome:
     """Run a seed in a worker process of `-j`, which must load the topology itself."""
     topology = given.load_to_run()
     with quietly():
         runner.check(topology)
-    return run_seed(topology, number, options)
+    at_breakpoint = threading.Event()
+    sys.breakpointhook = lambda *_values, **_named: at_breakpoint.set()
+    output, errors = (io.TextIOWrapper(io.BytesIO(), "utf-8", "backslashreplace") for _ in range(2))
+    with redirect_stdout(output), redirect_stderr(errors):
+        report = run_seed(topology, number, options)
+    output.seek(0)
+    errors.seek(0)
+    return _WorkerOutcome(number, None if at_breakpoint.is_set() else report, output.read(), errors.read())

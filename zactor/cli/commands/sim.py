@@ -15,6 +15,7 @@ from typing import Annotated
 
 import typer
 
+from zactor.cli import hash_seed
 from zactor.cli.campaigns.campaign import Campaign
 from zactor.cli.campaigns.changes import print_log_with_changes
 from zactor.cli.campaigns.failures import run_again
@@ -39,6 +40,7 @@ from zactor.errors import UserError
 from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.sim.bundle import is_bundle, read_bundle
+from zactor.system.own_process import usable_cores
 from zactor.topology.environment import shared
 from zactor.topology.model import Topology
 from zactor.values.phrases import counted
@@ -70,7 +72,10 @@ def sim(
         str | None,
         typer.Option("--seeds", metavar="A..B", help=f"These seeds, both ends included; default: {DEFAULT_SEEDS}."),
     ] = None,
-    jobs: Annotated[int, typer.Option("-j", metavar="N", min=1, help="Run N seeds in parallel processes.")] = 1,
+    jobs: Annotated[
+        int | None,
+        typer.Option("-j", metavar="N", min=1, help="Run N seeds in parallel processes; default: one for each core."),
+    ] = None,
     budget: Annotated[
         str,
         typer.Option(
@@ -161,8 +166,9 @@ def sim(
         lighter_from=numbers.start + USUAL_LIGHT_SEEDS if budget else None,
     )
     in_time = _in_time(numbers, None if story else limit_s)
+    jobs = min(jobs or _default_jobs(topology), numbers.stop - numbers.start)
     if jobs > 1 and not story:
-        reports = in_workers(given, in_time, options, jobs, as_json=as_json)
+        reports = in_workers(given, topology, in_time, options, jobs)
     else:
         reports = in_this_process(topology, in_time, options, story=story and not changes, as_json=as_json)
     if changes:
@@ -181,6 +187,13 @@ def sim(
     if not campaign.summary.count:
         raise UserError(f"--for {budget}: the time ran out before the first seed started")
     raise typer.Exit(code)
+
+
+def _default_jobs(topology: Topology) -> int:
+    """Return the number of usable cores, or 1 if the seeds need this process or would share a real folder."""
+    is_embedded = hash_seed.flags is None  # workers would lack the debugger, or the kinds of the user's program
+    has_real_folders = topology.sim is not None and topology.sim.real_folders
+    return 1 if is_embedded or has_real_folders else usable_cores()
 
 
 def _in_time(numbers: range, limit_s: float | None) -> Iterator[int]:
