@@ -279,3 +279,16 @@ def test_in_a_ring_long_bytes_are_kept_as_length_and_checksum() -> None:
     assert isinstance(found, ElidedBytes)
     assert found == bytes(len(piece))
     assert checksum_of(found) == checksum_of(piece)
+
+
+@pytest.mark.skipif(not Path("/proc/self/smaps").exists(), reason="only Linux tells the resident size of a map")
+def test_only_the_present_segment_of_a_ring_is_resident(tmp_path: Path) -> None:
+    path = tmp_path / "p.rec"
+    sink = written(path, 3000, 16 * SEGMENT)
+
+    maps = Path("/proc/self/smaps").read_text().split(f"{path}\n")[1:]
+    resident_kib = [int(each.partition("Rss:")[2].split()[0]) for each in maps]
+
+    assert sorted(resident_kib) == [0] * 15 + [SEGMENT >> 10]
+    assert numbers(read(path))[-500:] == list(range(2500, 3000))
+    sink.close()
