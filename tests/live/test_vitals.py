@@ -121,3 +121,50 @@ def test_a_blocked_process_without_descriptors_is_sampled_and_the_samples_outlas
     assert shown["cpu"] is not None
     assert signs.memory_bytes > shown["memory_bytes"] + (60 << 20)
     assert [each.name for each in signs.longest[:2]] == ["ballast", "files"]
+
+
+HUNG_DISK = """
+import os, threading, time
+from zactor import Actor, method
+
+class Keeper(Actor, durable=True):
+    count: int = 0
+
+    @method
+    def add(self) -> int:
+        self.count += 1
+        return self.count
+
+    @method
+    def is_sampled(self) -> bool:
+        return bool(sampled)
+
+    @method
+    def hang(self) -> None:
+        os.statvfs = lambda _path: time.sleep(3600)
+
+sampled = []
+real = os.statvfs
+
+def statvfs(path):
+    figures = real(path)
+    if threading.current_thread() is not threading.main_thread() and os.path.isdir(path):
+        sampled.append(path)
+    return figures
+
+os.statvfs = statvfs
+"""
+
+
+@pytest.mark.extra
+def test_a_disk_that_hangs_when_asked_for_its_space_blocks_neither_top_nor_the_health_check(tmp_path):
+    (tmp_path / "app.py").write_text(HUNG_DISK)
+    with Launched(tmp_path, "name: hung\nnodes: {keeper: {kind: ./app.py:Keeper}}\n") as launched:
+        launched.ready()
+        eventually(lambda: "true" in zactor("ask", "keeper", "is_sampled", folder=tmp_path).stdout)
+        zactor("ask", "keeper", "hang", folder=tmp_path)
+
+        shown = json.loads(zactor("top", "--json", "--interval", "2s", folder=tmp_path).stdout)
+
+        assert shown["cpu"] is not None
+        assert zactor("ask", "keeper", "add", folder=tmp_path).stdout.strip() == "1"

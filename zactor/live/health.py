@@ -62,14 +62,14 @@ class HealthCheck:
         beginning = cast("_Placement", placement.actor).beginning if placement.state == "ready" else "in progress"
         return waited_s < BEGINNING_S[beginning]
 
-    def look(self, nodes: Collection[str], keeping: Collection[str]) -> None:
+    def look(self, nodes: Collection[str], keeping: Collection[str], sampled: os.statvfs_result | None = None) -> None:
         """Check the warnings of all `nodes` once, and log each warning that begins or ends.
 
         A warning begins when `LOOKS_MIN` checks in a row find it. Disk warnings go to the nodes in `keeping`, which
-        have files.
+        have files. With the `sampled` figures of the disk, the check does not ask the disk, which may hang.
         """
         kernel = self._kernel
-        disk = self._disk() | self._disk_warnings.found(monotonic()) if keeping else {}
+        disk = self._disk(sampled) | self._disk_warnings.found(monotonic()) if keeping else {}
         found: dict[tuple[str, str], str] = {}
         for node in nodes:
             if node in kernel.cells:
@@ -92,9 +92,9 @@ class HealthCheck:
         """Return the warnings of a node that have lasted for `LOOKS_MIN` checks, by name."""
         return self._lasting.get(node, {})
 
-    def _disk(self) -> dict[str, str]:
+    def _disk(self, sampled: os.statvfs_result | None) -> dict[str, str]:
         try:
-            disk = os.statvfs(self._state)
+            disk = sampled or os.statvfs(self._state)
         except OSError as problem:
             return {"disk_unreadable": f"{self._state}: {problem.strerror}"}
         free = disk.f_bavail * disk.f_frsize

@@ -173,7 +173,7 @@ class NodeProcess:
         self.world.kernel.ledger.flush()
         if self.world.lines is not None:
             self.world.lines.check_file()
-        self._health.look(self._instances, self._folders.keeping)
+        self._health.look(self._instances, self._folders.keeping, self._vitals.state_disk if self._vitals else None)
         for node, reported in list(self._degraded.items()):
             if self._health.degradation(node) != reported:
                 self._observe(node, "ready", "")

@@ -55,11 +55,14 @@ class VitalsSampler:
         self._gauges = UsageGauges()
         self._ring = VitalsRing(vitals_path(Path(assignment.log)))
         self._is_closed = False
+        self.state_disk: os.statvfs_result | None = None
+        """The figures of the disk with the state, at the last sample. Only the thread asks a disk, which may hang."""
+        self._disk: os.statvfs_result | None = None  # the same, or else those of the disk with the log
         # Users' code may wait for all threads that `threading` knows.
         unpatched("_thread", "start_new_thread")(self._watch, ())
 
     def report(self) -> TotalsReport:
-        """Return the present usage of the process, for `top` and the metrics."""
+        """Return the usage of the process, for `top` and the metrics. The free space is that of the last sample."""
         signs = self._sample({}, ())
         return {
             "usage": {
@@ -80,6 +83,8 @@ class VitalsSampler:
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         while not self._is_closed:
             with contextlib.suppress(MemoryError):  # the next sample may find memory again
+                self.state_disk = _figures_of(self._assignment.state)
+                self._disk = self.state_disk or _figures_of(self._assignment.log)
                 self._ring.add(self._sample(*self._visitor.visit()))
             unpatched("time", "sleep")(EVERY_S)
         self._ring.close()
@@ -87,7 +92,7 @@ class VitalsSampler:
 
     def _sample(self, busy_ns: dict[str, int], longest: tuple[AttributeLength, ...]) -> VitalSigns:
         files, files_max = files_and_limit()
-        disk = self._disk()
+        disk = self._disk
         return VitalSigns(
             process=self._assignment.process,
             incarnation=self._assignment.incarnation,
@@ -104,12 +109,11 @@ class VitalsSampler:
             longest=longest,
         )
 
-    def _disk(self) -> os.statvfs_result | None:
-        """Return the figures of the disk with the state, or else of the disk with the log."""
-        for path in (self._assignment.state, self._assignment.log):
-            with contextlib.suppress(OSError):
-                return os.statvfs(path)
-        return None
+
+def _figures_of(path: str) -> os.statvfs_result | None:
+    with contextlib.suppress(OSError):
+        return os.statvfs(path)
+    return None
 
 
 class _ActorPlace(NamedTuple):
