@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import json
 import re
 import socket
@@ -398,3 +399,43 @@ def test_a_client_gets_no_further_answer_before_it_has_read_the_last():
         await reader.readexactly(2 * LARGE)
 
     serving(test)
+
+
+# --- open files
+def test_a_server_without_descriptors_logs_that_once_and_serves_the_waiting_clients_afterwards(monkeypatch, caplog):
+    failures = []
+
+    def accept(_listener):
+        failures.append(OSError(errno.EMFILE, "Too many open files"))
+        raise failures[-1]
+
+    async def test(running):
+        with monkeypatch.context() as patch:
+            patch.setattr(socket.socket, "accept", accept)
+            reader, _ = await running.connect(get(more=b"Connection: close\r\n"))
+            await running.until(lambda: len(failures) >= 3)
+        return statuses(await reader.read()), [event for _, event, _ in running.events]
+
+    assert serving(test) == ([200], ["cannot_accept"])
+    assert not caplog.records
+
+
+def test_under_a_low_limit_of_open_files_a_crowd_of_idle_clients_takes_less_than_half(monkeypatch):
+    monkeypatch.setattr(httpserver.resource, "getrlimit", lambda _which: (160, 160))
+    accept, accepted, open_counts = socket.socket.accept, [], []
+
+    def counting(listener):
+        connection, address = accept(listener)
+        accepted.append(connection)
+        open_counts.append(sum(each.fileno() >= 0 for each in accepted))
+        return connection, address
+
+    async def test(running):
+        monkeypatch.setattr(socket.socket, "accept", counting)
+        with contextlib.ExitStack() as stack:
+            for _ in range(200):
+                stack.enter_context(socket.create_connection(running.listener.getsockname()))
+            return statuses(await running.answers(get(more=b"Connection: close\r\n")))
+
+    assert serving(test) == [200]
+    assert max(open_counts) < 80

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from http import HTTPStatus
 
+from zactor.live.net.acceptor import Acceptor
 from zactor.system.own_users import Gate, no_gate
 
 HEALTH = "/health"
@@ -54,7 +55,10 @@ async def serving(bound: socket.socket, answer: Answer, gate: Gate = no_gate) ->
         task.add_done_callback(lambda _task: tasks.pop(task, None))
         task.add_done_callback(lambda _task: writer.close())
 
-    server = await asyncio.start_server(on_connection, sock=bound, limit=REQUEST_SIZE_MAX)
+    def new_protocol() -> asyncio.Protocol:
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(REQUEST_SIZE_MAX), on_connection)
+
+    server = Acceptor(bound, new_protocol, CONNECTIONS_MAX)
     try:
         yield
     finally:

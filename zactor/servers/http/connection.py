@@ -42,8 +42,8 @@ from zactor.system.own_users import Gate, no_gate
 UNFINISHED_MAX = 1024
 """The most connections in the middle of a head or a handshake. Beyond it the oldest ends: 32 MiB of heads at most."""
 
-LINGERING_MAX = 64
-"""The most connections that linger after a refusal. They use the server's spare files."""
+SPARE_SHARE_MAX = 64
+"""An eighth of the open files that a server leaves spare under a usual limit."""
 
 FRESH_S = 1.0
 """Seconds for which a server that stops waits for the first request of a connection, or for the rest of a head."""
@@ -90,6 +90,8 @@ class ConnectionTables:
     ) -> None:
         self.gate = gate
         self.connections_max = connections_max
+        self.spare_share = min(SPARE_SHARE_MAX, connections_max // 8 + 1)
+        """So many connections are accepted at once, and may linger. Four times as many may be in a TLS handshake."""
         self.readers = readers
         self.wording = wording
         self.shortcut = shortcut
@@ -323,7 +325,7 @@ class HttpConnection(HttpToolsProtocol):
             with contextlib.suppress(OSError):  # the client has gone
                 self.transport.write_eof()
         self.tables.lingering[self] = self.loop.time()
-        if len(self.tables.lingering) > LINGERING_MAX:
+        if len(self.tables.lingering) > self.tables.spare_share:
             next(iter(self.tables.lingering)).end_lingering()
 
     def _disconnect_running(self) -> None:

@@ -26,14 +26,13 @@ from typing import Any
 import msgspec
 import uvicorn
 
-from zactor.live.listeners import BACKLOG
+from zactor.live.net.acceptor import Acceptor
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.servers.http.connection import SMALL_READS, ConnectionTables, HttpConnection, Shortcut, WebSocketOpener
 from zactor.servers.http.readers import Fullness, HttpReaders, Log, TcpWire, first_segment
 from zactor.servers.http.rules import DRAIN_S, HEAD_S, SILENT_S, HttpFault, Wording, busy, in_plain_text
 from zactor.system.own_users import Gate, no_gate
 
-ACCEPTS_AT_ONCE = 64
 CONNECTIONS_MAX = 16_384
 FILES_SPARE = 512
 """Open files that connections leave to the rest of the process. ZeroMQ ends a process that has none."""
@@ -97,7 +96,6 @@ class HttpServer(uvicorn.Server):
             proxy_headers=False,
             server_header=False,
             timeout_keep_alive=int(SILENT_S),
-            backlog=ACCEPTS_AT_ONCE,
         )
         config.load()
         if tls is not None:
@@ -121,11 +119,11 @@ class HttpServer(uvicorn.Server):
 
         `ending(False)` is awaited before that time, and `ending(True)` after it.
         """
+        acceptor = Acceptor(listener, self._new_connection, self._tables.spare_share, self._log_shortage)
         try:
-            await self.serve([listener])
+            await self.serve([])
         finally:
-            for server in getattr(self, "servers", ()):
-                server.close()
+            acceptor.close()
             try:
                 if ending is not None:
                     await ending(False)
@@ -137,6 +135,14 @@ class HttpServer(uvicorn.Server):
                 self._give_up()
             if finish_s and self.server_state.tasks:
                 await asyncio.wait(self.server_state.tasks, timeout=CANCELLED_S)
+
+    def _new_connection(self) -> asyncio.Protocol:
+        make: Callable[..., asyncio.Protocol] = self.config.http_protocol_class
+        return make(config=self.config, server_state=self.server_state, app_state=self.lifespan.state)
+
+    def _log_shortage(self, problem: OSError) -> None:
+        limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._log("warning", "cannot_accept", {"because": problem.strerror, "open_files_max": limit})
 
     async def _finish(self, finish_s: float) -> None:
         state: Any = self.server_state
@@ -170,14 +176,12 @@ class HttpServer(uvicorn.Server):
         yield
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        """Begin to accept connections, with the full listen backlog."""
+        """Prepare the state that the connections share."""
         if self._runs_own_app:
             _forget_earlier_stop()
         self.lifespan.state["tables"] = self._tables
         self._ticked_s = asyncio.get_running_loop().time()
         await super().startup(sockets)
-        for each in sockets or ():  # asyncio uses one number for the backlog and for the accepts of one pass
-            each.listen(BACKLOG)
 
     async def on_tick(self, counter: int) -> bool:
         """End the connections that were idle for too long, take too long for a head, or read too slowly.
@@ -243,7 +247,7 @@ class _TlsConnection(SSLProtocol):
         super().connection_made(transport)
         tables = self._tables
         tables.note_unfinished(self, asyncio.get_running_loop().time())
-        if self._count() + len(tables.unfinished) > tables.connections_max + FILES_SPARE // 2:
+        if self._count() + len(tables.unfinished) > tables.connections_max + 4 * tables.spare_share:
             next(iter(tables.unfinished)).end_waiting(busy("this server has reached its limit of connections"))
 
     def connection_lost(self, exc: BaseException | None) -> None:
