@@ -27,7 +27,7 @@ def test_messages_from_other_processes_are_found_in_their_frames() -> None:
     """The actor itself may do otherwise today."""
     recording = read(RUN / "store.0.1.rec")
 
-    kinds = [mail.wire for turn in ActorExtract(recording, "store/0").turns for mail in turn.mail]
+    kinds = [mail.wire for turn in ActorExtract(recording, "store/0").all_turns() for mail in turn.mail]
 
     assert recording.damage == []
     assert kinds == ["files.Survey", "files.StoreSmall", "files.Survey", "files.Survey"]

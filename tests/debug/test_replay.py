@@ -159,6 +159,31 @@ def test_a_changed_handler_is_named_with_its_message_and_line(tmp_path: Path, ea
     assert f"{__file__}:" in difference.where
 
 
+class LateMute(Adder):
+    """Says nothing of the amount 40."""
+
+    def tell(self, *values: Any) -> Any:
+        return None if self._seen.get(40 % 7, (0,))[0] == 40 else super().tell(*values)
+
+
+@pytest.mark.parametrize("part_bytes", [0, 300, 2000])
+@pytest.mark.parametrize("ears", ["p", "q"])
+@pytest.mark.parametrize("kind", [Adder, Forgetful, LateMute, Loud])
+def test_a_replay_in_parts_has_the_outcome_of_a_replay_in_one_piece(
+    tmp_path: Path, kind: type[Actor], ears: str, part_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    recording = Recorded(tmp_path / "p.rec", ears=ears).add(80).read()
+    whole = Replay(recording, "adder", kind)
+    expected = whole.fed(), whole.find("Add"), whole.run()
+    monkeypatch.setattr("zactor.recording.extract.PART_BYTES", part_bytes)
+
+    in_parts = Replay(recording, "adder", kind)
+
+    assert len(ActorExtract(recording, "adder").turns) < 40
+    assert (in_parts.fed(), in_parts.find("Add"), in_parts.run()) == expected
+    assert (expected[-1].difference is None) == (kind is Adder)
+
+
 def test_a_flipped_byte_of_an_answer_is_named(tmp_path: Path) -> None:
     recorded = Recorded(tmp_path / "p.rec", ears="q").add(5)
     content = bytearray(recorded.path.read_bytes())

@@ -206,7 +206,7 @@ def test_after_kill_9_no_recorded_input_is_lost(tmp_path: Path, number: int) -> 
     run = launched.home.run_folder(launched.home.runs()[-1])
     for node, process in (("near", "all"), ("far", "far")):
         story = ActorExtract(read(run / f"{process}.1.rec"), node)
-        fed = [each for turn in story.turns for each in turn.mail]
+        fed = [each for turn in story.all_turns() for each in turn.mail]
         assert len(fed) >= _lines(launched, node)  # what it did is on the disk, so what led to it is there
         (outcome,) = replay(launched, node)
         assert outcome["difference"] is None, outcome
@@ -221,7 +221,7 @@ def test_the_debugger_stops_in_the_handler_of_a_message(tmp_path: Path, index: i
         launched.ready()
         eventually(lambda: _lines(launched, "far") > 20)
     run = launched.home.run_folder(launched.home.runs()[-1])
-    fed = [each for turn in ActorExtract(read(run / "far.1.rec"), "far").turns for each in turn.mail]
+    fed = [each for turn in ActorExtract(read(run / "far.1.rec"), "far").all_turns() for each in turn.mail]
 
     where = [] if index is None else ["--stop-at", format_id(fed[index].id)]  # without one, it is the first
 

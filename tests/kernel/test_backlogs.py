@@ -185,7 +185,9 @@ class Burst:
         assert_balanced(*self.kernels.values())
         for name, kernel in self.kernels.items():
             assert (kernel.cells[name].deferred, kernel.cells[name].waiting_count(), kernel.held_bytes) == (None, 0, 0)
-            assert Replay(self.sinks[name].read(), name).run().difference is None
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr("zactor.recording.extract.PART_BYTES", 0)  # a deferred message returns in a later part
+                assert Replay(self.sinks[name].read(), name).run().difference is None
 
 
 @pytest.mark.parametrize("is_pool", [False, True])

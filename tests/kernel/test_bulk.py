@@ -442,7 +442,7 @@ def test_a_replay_sees_the_same_message_with_its_bulk() -> None:
     assert virtual.result(outside.ask(outside.to("store"), Chunk(number=1, body=b"abc"))) == 3
     assert len(virtual.result(outside.ask(outside.to("store"), Read(size=MEBIBYTE)))) == MEBIBYTE
 
-    fed = [each for turn in ActorExtract(sink.read(), "store").turns for each in turn.mail]
+    fed = [each for turn in ActorExtract(sink.read(), "store").all_turns() for each in turn.mail]
 
     expected = [Image(name="a", pixels=bytes(100_000), mask=b"m"), Chunk(number=1, body=b"abc"), Read(size=MEBIBYTE)]
     assert [(each.body, each.blobs) for each in fed] == [(encode(body), blobs) for body, blobs in map(split, expected)]

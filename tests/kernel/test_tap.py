@@ -260,7 +260,7 @@ def replay(recording: Recording, kind: type[Actor]) -> ReplayOutcome:
 def kinds_of(recording: Recording) -> set[str]:
     """The kinds of what was seen."""
     story = ActorExtract(recording, "hub")
-    kinds = {kind for turn in story.turns for kind, _ in turn.inputs} | {kind for kind, _ in story.outputs}
+    kinds = {kind for turn in story.turns for kind, _ in turn.inputs} | set(story.output_kinds)
     kinds |= (
         {"message" for turn in story.turns if turn.mail}
         | {"tell" for _ in story.sent}

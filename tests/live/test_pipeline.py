@@ -70,7 +70,7 @@ def test_killed_at_random_every_loss_is_counted_and_the_publisher_stays(
 
         def note_fed(node: str) -> None:
             for path in folder.glob(f"{node}.*.rec"):
-                fed[node] |= {mail.id for turn in ActorExtract(read(path), node).turns for mail in turn.mail}
+                fed[node] |= {mail.id for turn in ActorExtract(read(path), node).all_turns() for mail in turn.mail}
 
         numbers = []
         for victim in victims:

@@ -125,7 +125,7 @@ def test_a_reader_makes_no_zeros_for_a_long_piece(tmp_path: Path) -> None:
     run = Recorded(tmp_path, "remote", is_full=False)
     run.ask("camera", Send(how="tell", shape="field", size=2 * MIB))
 
-    (fed,) = [each for turn in ActorExtract(read(tmp_path / "back"), "keeper").turns for each in turn.mail]
+    (fed,) = [each for turn in ActorExtract(read(tmp_path / "back"), "keeper").all_turns() for each in turn.mail]
 
     assert [(type(piece), len(piece)) for piece in fed.blobs] == [(ElidedPiece, 2 * MIB), (bytes, 0)]
 

@@ -111,7 +111,7 @@ def test_a_replay_a_view_and_a_trace_have_each_message_in_the_turn_that_took_it(
     story = Story(seed)
     path = story.written(tmp_path)
 
-    replayed = {mail.id: turn.when[3] for turn in ActorExtract(read(path), "worker").turns for mail in turn.mail}
+    replayed = {mail.id: turn.when[3] for turn in ActorExtract(read(path), "worker").all_turns() for mail in turn.mail}
     table = RecordingScan(path)
     rows = list(map(table.row, range(len(table))))
     traces = Traces([path])

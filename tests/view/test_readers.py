@@ -73,7 +73,9 @@ def test_each_message_is_handled_in_the_turn_that_a_replay_gives_it(
     messages = RunFolder(
         record(tmp_path, *[Go(count=200)] * 60, Go(count=30, text="x"), budget_bytes=budget_bytes)
     ).messages
-    fed = {mail.id: turn.when[3] for turn in ActorExtract(read(tmp_path / file), node).turns for mail in turn.mail}
+    fed = {
+        mail.id: turn.when[3] for turn in ActorExtract(read(tmp_path / file), node).all_turns() for mail in turn.mail
+    }
 
     offsets = [messages.handled[row] - at_ns for number, at_ns in fed.items() for row in messages.find(number)]
 

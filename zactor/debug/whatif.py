@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from itertools import compress
 from typing import Any
 
 import msgspec
@@ -42,7 +43,7 @@ class _ListedOutputs(OutputComparison):
     def __init__(self, story: ActorExtract, version: str, note: Callable[..., None]) -> None:
         super().__init__(story, version)
         self._note = note
-        self._calls = {digest for what, digest in story.outputs if what == "operation"}
+        self._calls = set(compress(story.output_digests, (what == "operation" for what in story.output_kinds)))
         self.is_listing = False
         self.unanswerable: set[int] = set()  # the ids of asks whose recorded answer is to another question
 

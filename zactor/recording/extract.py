@@ -6,13 +6,17 @@ process, or in the mail of a local actor. A local message that was still in a ma
 unknown, and the replay does not compare it.
 
 To know which messages a turn got, `ActorExtract` follows the actor's mailbox: see `mailbox.py`.
+
+A long recording is not held in memory. The first reading releases older turns in *parts*, each with the outputs that
+it has by then. Only outputs that were recorded much later stay, and the last turns. A replay reads the parts again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from array import array
+from collections.abc import Container, Iterable, Iterator
 from sys import intern
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -46,6 +50,11 @@ from zactor.recording.mailbox import RecordedMailbox, each_row
 from zactor.recording.values import LostValue, thaw
 from zactor.values.codec import encoded, exactly
 from zactor.values.error_texts import IS_MASKED, failure_of
+
+V = TypeVar("V")
+
+PART_BYTES = 256 << 10
+"""The bytes of a recording from one part to the next. Two parts are in memory, which take about 4 MB."""
 
 ANSWERS = ("full", "unsent", "timer_cancelled", "spawned", "chance", "clock", "halted")
 """The tags of inputs that answer a call of the actor at once, within the handler."""
@@ -107,6 +116,8 @@ class Turn(msgspec.Struct, gc=False):
     inputs: list[TurnInput] = []
     mail: list[RecordedInput] = []
     ends: int | None = None
+    last_id: int | None = None
+    """No output of this turn has a higher id: `ends`, or else the sequence of the actor's next turn."""
 
     @property
     def sequence(self) -> int:
@@ -134,13 +145,26 @@ class Start(msgspec.Struct):
     variables: dict[str, Any] = {}
 
 
+class _Part(NamedTuple):
+    """Successive turns, with their entries of the tables of `ActorExtract`."""
+
+    turns: list[Turn]
+    sent: dict[int, RecordedOutput]
+    routed: dict[int, RoutedRow]
+    answers: dict[int, list[RecordedOutput]]
+    replies: dict[int, tuple[Letter, str, tuple[bytes, ...]]]
+
+
 class ActorExtract:
     """One actor's turns and outputs in a recording. `start` is None if the extract begins with the actor's start."""
 
-    def __init__(self, recording: Recording, name: str) -> None:
+    def __init__(self, recording: Recording, name: str, deferred: set[int] | None = None) -> None:
+        """Read the recording. Only a second reading passes the `deferred` of the first, and calls `_parts` itself."""
         self.name = name
         self.start: Start | None = None
         self.turns: list[Turn] = []
+        """The turns that no part has: see `all_turns`. No part follows a damaged record, so `damaged` counts these."""
+        self.first_turn: Turn | None = None
         self.sent: dict[int, RecordedOutput] = {}
         self.answers: dict[int, list[RecordedOutput]] = {}
         """The answers that the actor may have given, by the id of the ask. A second answer reaches nobody."""
@@ -149,7 +173,8 @@ class ActorExtract:
         self.routed: dict[int, RoutedRow] = {}
         """For each message to an entity, the kernel's sequence and token after the router took the message."""
         self.routed_nodes: set[str] = set()
-        self.outputs: list[tuple[str, int]] = []
+        self.output_kinds: list[str] = []
+        self.output_digests = array("Q")
         self.given: BootRow | None = None
         """The last making of the actor's object, if the recording has one."""
         self.rng_state: Any = None
@@ -163,18 +188,54 @@ class ActorExtract:
         self._open: Turn | None = None  # the actor's last turn, until the next turn of any actor gives its `ends`
         self.damaged: list[Damage] = []
         """The damaged records that may concern this actor."""
-        self._read(recording)
+        self._recording = recording
+        self._asks: set[int] = set()  # the ids of the asks that the actor was offered, until a part has their answers
+        self._deferred = set(deferred or ())  # the ids of messages that a later turn gets again
+        self._has_parts = deferred is None and sum(1 for _ in self._parts()) > 0
 
-    def _read(self, recording: Recording) -> None:
+    def all_turns(self) -> Iterator[Turn]:
+        """Yield all turns of the actor."""
+        again = ActorExtract(self._recording, self.name, self._deferred)
+        for part in again._parts() if self._has_parts else ():
+            yield from part.turns
+        yield from again.turns if self._has_parts else self.turns
+
+    def play(self) -> Iterator[tuple[list[Turn], Iterable[int]]]:
+        """Yield all turns in parts, while the tables have their outputs. Each part comes with its new ids in `sent`."""
+        again = ActorExtract(self._recording, self.name, self._deferred)
+        for part in again._parts() if self._has_parts else ():
+            new = {number: known for number, known in part.sent.items() if number not in self.sent}
+            self.sent |= new
+            self.routed |= part.routed
+            self.replies |= part.replies
+            self.answers |= {number: known + self.answers.get(number, []) for number, known in part.answers.items()}
+            yield part.turns, new
+            _taken(self.sent, new)
+            _taken(self.routed, part.routed)
+        if self._has_parts:
+            self.turns = again.turns  # the first reading may have forgotten a message that was deferred later
+        yield self.turns, ()
+
+    def _parts(self) -> Iterator[_Part]:
+        """Read the recording. Release the turns whose outputs had the length of a part to appear."""
+        recording = self._recording
+        part_offset = 0
+        complete = 0  # the number of complete turns at `part_offset`
         damaged = {place.first + step: place for place in recording.doubtful for step in range(max(1, place.entries))}
         others: set[str] | None = None
         for index, (offset, record) in enumerate(recording.records):
+            if abs(offset - part_offset) > PART_BYTES and not (self.overwritten or self.damaged):
+                if complete:
+                    yield self._release(complete)
+                part_offset = offset
+                complete = max(0, len(self.turns) - 1)
             place = damaged.get(index)
             makes_sense = True
             try:
                 self._take(record)
             except Exception as problem:  # a damaged entry can raise anything
-                recording.damage.append(f"offset {offset}: a record is malformed: {problem!r}")
+                if (text := f"offset {offset}: a record is malformed: {problem!r}") not in recording.damage:
+                    recording.damage.append(text)
                 makes_sense = False
             if place is None:
                 if not makes_sense:
@@ -188,6 +249,18 @@ class ActorExtract:
                     self._note_damage(place.offset, is_known=True)
         if len(recording.records) in damaged:
             self._note_damage(damaged[len(recording.records)].offset, is_known=False)
+
+    def _release(self, count: int) -> _Part:
+        """Remove the first `count` turns, with their outputs."""
+        turns = self.turns[:count]
+        del self.turns[:count]
+        sent = [number for turn in turns for number in range(turn.sequence + 1, (turn.last_id or 0) + 1)]
+        fed = [mail for turn in turns for mail in turn.mail]
+        settled = [values[0] for turn in turns for tag, values in turn.inputs if tag == "settle" and "reply" in values]
+        self._mailbox.forget(mail for mail in fed if mail.id not in self._deferred)
+        answers = _taken(self.answers, [mail.id for mail in fed])
+        self._asks.difference_update(answers)
+        return _Part(turns, _taken(self.sent, sent), _taken(self.routed, sent), answers, _taken(self.replies, settled))
 
     def _note_damage(self, offset: int, *, is_known: bool) -> None:
         """Note that the recording is damaged in the last turn. If the record is unreadable, it may begin a new turn."""
@@ -209,7 +282,10 @@ class ActorExtract:
         elif kind == TAKEN and record[ACTOR] == self.name:
             self._mailbox.take_only(record[TAKEN_COUNT])
         elif kind == OUTPUTS:
-            self.outputs += [(what, digest) for name, what, digest in record[1] if name == self.name]
+            for name, what, digest in record[1]:
+                if name == self.name:
+                    self.output_digests.append(digest)
+                    self.output_kinds.append(intern(what))
         elif kind == DROPPED:
             _, first, *more = record
             name, count = more or (self.name, 1)  # an entry may have only the id
@@ -242,22 +318,26 @@ class ActorExtract:
     def _begin_here(self) -> None:
         self.overwritten = False
         self.turns = []
-        self.outputs = []
+        self.first_turn = None
+        del self.output_kinds[:], self.output_digests[:]
         self.damaged = []
         self._open = None
 
     def _turn(self, name: str, when: list[int] | None, *, nested: bool) -> Turn | None:
         """Return the turn to which an entry of the recording belongs; None for another actor. `when` begins a turn."""
         if when is not None and self._open is not None and not nested:
-            self._open.ends = named(TurnStart, when).sequence
+            self._open.ends = self._open.last_id = named(TurnStart, when).sequence
             self._open = None
             self.is_cut = False
         if name != self.name:
             return None
         self.seen = True
         if when is not None:
-            self.turns.append(Turn(TurnStart(*when)))
-            self._open = self.turns[-1]
+            self._open = Turn(TurnStart(*when))
+            if self.turns and self.turns[-1].last_id is None:
+                self.turns[-1].last_id = self._open.sequence
+            self.turns.append(self._open)
+            self.first_turn = self.first_turn or self._open
             self.is_cut = True
         return self.turns[-1] if self.turns else None
 
@@ -267,6 +347,9 @@ class ActorExtract:
             self._theirs(name, rows)
         else:
             turn.mail = self._mailbox.offer(offered, rows)  # a `TAKEN` entry may still shorten this list
+            for mail in turn.mail:
+                if mail.ask is not None:
+                    self._asks.add(mail.id)
 
     def _theirs(self, name: str, rows: Any) -> None:
         """Collect the messages that the extracted actor sent, from the recorded inputs of another actor, `name`."""
@@ -294,6 +377,8 @@ class ActorExtract:
             return
         if kind == "boot":
             self._boot(turn, values)
+        elif kind == "deferred":
+            self._deferred.update(values)
         turn.inputs.append(TurnInput(kind, values))
 
     def _boot(self, turn: Turn, values: list[Any]) -> None:
@@ -303,6 +388,7 @@ class ActorExtract:
             if self.overwritten:
                 self._begin_here()
                 self.turns.append(turn)
+                self.first_turn = turn
                 self.rng_state = boot.rng_state
 
     def _settled(self, name: str, when: list[int] | None, rows: list[Any]) -> None:
@@ -336,7 +422,8 @@ class ActorExtract:
                 self._answered(number, RecordedOutput(to, "error", (error.wire, str(error), IS_MASKED in vars(error))))
 
     def _answered(self, number: int, known: RecordedOutput) -> None:
-        self.answers.setdefault(number, []).append(known)
+        if number in self._asks:
+            self.answers.setdefault(number, []).append(known)
 
     def _received(self, blobs: list[bytes], heard_ns: int, data: bytes | None) -> None:
         if data is None:
@@ -369,6 +456,11 @@ class ActorExtract:
             elif not kind.startswith("$") and (letter.ask is None or place_in(letter.ask.chain) is None):
                 body = bytes(letter.body)
                 self.sent[letter.id] = RecordedOutput(target, kind, body, pieces, letter.cause, letter.root)
+
+
+def _taken(table: dict[int, V], numbers: Iterable[int]) -> dict[int, V]:
+    """Remove the entries with these ids from a table, and return them."""
+    return {number: table.pop(number) for number in numbers if number in table}
 
 
 def letters_with_pieces(frame: Frame, blobs: list[bytes]) -> Iterator[tuple[Letter, tuple[bytes, ...]]]:

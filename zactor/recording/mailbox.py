@@ -50,7 +50,7 @@ class RecordedMailbox(Generic[M]):
         # The key is the object's identity: a subscriber that starts again gets a kept message twice, with one id.
         self._arrived: OrderedDict[int, M] = OrderedDict()
         self._listed: deque[M] = deque()
-        self._by_id: dict[int, M] = {}  # forgets nothing, since a deferred message is listed later, or again
+        self._by_id: dict[int, M] = {}  # kept until `forget`, since a deferred message is listed later, or again
         self.offered: list[M] = []
         """The messages of the last turn. `take_only` shortens this very list."""
         self.has_unread_batch = False
@@ -101,6 +101,12 @@ class RecordedMailbox(Generic[M]):
         del self.offered[count:]
         self._listed.extendleft(reversed(untaken))
         return untaken
+
+    def forget(self, messages: Iterable[M]) -> None:
+        """Drop messages that turns have taken, and that no entry will list again."""
+        for message in messages:
+            if self._by_id.get(message.id) is message:
+                del self._by_id[message.id]
 
     def waiting(self, number: int) -> M | None:
         """Return the message with this id, if that message has arrived or is listed."""

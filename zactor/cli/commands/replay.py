@@ -333,8 +333,6 @@ def _replay_all(request: ReplayRequest) -> int:
         if refusal is not None:
             say(str(refusal))
             refusal = None
-        fed += trial.fed(FED_SHOWN)
-        count += trial.fed_count()
         trial.skips_last_turn = incarnation in crashes and request.debugger is None and is_fatal(trial.run)
         with fields.listening():
             outcome = run_replay(trial.run, request)
@@ -353,6 +351,9 @@ def _replay_all(request: ReplayRequest) -> int:
             code = max(code, FAILED)
         if stopped:
             break
+        if request.stop_at:
+            fed += trial.fed(FED_SHOWN)
+            count += trial.fed_count()
     if refusal is not None:
         raise refusal
     if request.stop_at and not stopped and not request.debugger and not code:
