@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import heapq
 import os
+import re
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, Self
 
@@ -36,7 +38,7 @@ BOOKKEEPING = (ROTATED, "messages_held")
 """The events that only tell commands how complete a log is. People are not shown these events."""
 
 _OPENINGS = b"{ "  # a space is the mark of a user's event
-_CLOSING = ord("}")
+_BAD_BREAK = re.compile(rb"\n(?:(?<!}\n)|[^{ ])")
 
 _NOTED = (*BOOKKEEPING, "lines_lost")
 
@@ -44,7 +46,10 @@ _COUNTED_BYTES = 1 << 20
 """Bytes that are read at a time to count the events of a file."""
 
 _TAIL_BYTES = 16 << 10
-"""`log_since` first looks so far before the end of a file, and then doubles the distance."""
+"""A search from the end of a file first looks so far back, and then doubles the distance."""
+
+_BLOCK_BYTES = 32 << 10
+"""Bytes of lines that a filter can refuse together."""
 
 _FIRST_LINE_BYTES = 256
 """The line of `ROTATED` is shorter than this."""
@@ -123,7 +128,7 @@ class RunLog:
         """Yield the events so far, oldest first. A further call yields the events that were written since.
 
         With `is_last`, printed text without a newline counts as an event too. A line that `may_fit` refuses is not
-        decoded.
+        decoded. `may_fit` also gets blocks of lines, and must accept a block if it accepts one of these lines.
         """
         for number, tail in list(self._tails.items()):
             if not tail.is_new and tail is not self._newest[tail.log_name] and tail.is_done():
@@ -140,6 +145,15 @@ class RunLog:
             else:
                 self._tails[number] = _Tail(path.name, file, self._left_out)  # stays open, so its inode is not reused
         return heapq.merge(*(tail.read(is_last, may_fit) for tail in self._tails.values()), key=stamp_of)
+
+    def skip(self, is_enough: Callable[[Iterator[Event]], bool], share: float = 1.0) -> None:
+        """Pass over the older lines of each file, if `is_enough` holds for the events after them.
+
+        Call this before the first `read`. At most this `share` of a file is tried, from its end.
+        """
+        self.read()  # opens the files
+        for tail in self._tails.values():
+            tail.skip(is_enough, share)
 
     def missed(self) -> list[MissedEvents]:
         """Return the gaps before the files that the last `read` has opened.
@@ -192,21 +206,36 @@ class _Tail:
         status = os.fstat(self.file.fileno())
         return not status.st_nlink and self.file.tell() >= status.st_size
 
+    def skip(self, is_enough: Callable[[Iterator[Event]], bool], share: float = 1.0) -> None:
+        """Do `RunLog.skip` for this file."""
+        start = self.file.tell()
+        size = os.fstat(self.file.fileno()).st_size
+        back = _TAIL_BYTES
+        while back < share * (size - start):
+            self.file.seek(size - back)
+            place = size - back + len(self.file.readline())  # behind the rest of a line
+            if is_enough(_Tail(self.name, self.file, self._left_out).read(False, None)):
+                start = place
+                break
+            back *= 2
+        self.file.seek(start)
+
+    def _lines_that_may_fit(self, may_fit: Callable[[bytes], object]) -> Iterator[bytes]:
+        while lines := self.file.readlines(_BLOCK_BYTES):
+            block = b"".join(lines)
+            if self.rest or may_fit(block) or not _is_sound(block):
+                yield from (line for line in lines if self.rest or may_fit(line) or not _is_sound(line))
+
     def read(self, is_last: bool, may_fit: Callable[[bytes], object] | None) -> Iterator[Event]:
         if os.fstat(self.file.fileno()).st_size < self.file.tell():  # another program has truncated the file
             self.file.seek(0)
             self.rest = b""
-        for line in self.file:
+        for line in self.file if may_fit is None else self._lines_that_may_fit(may_fit):
             whole = self.rest + line
             if not line.endswith(b"\n"):
                 self.rest = whole
-                break
+                continue
             self.rest = b""
-            if may_fit is not None and not may_fit(whole):
-                # Damaged lines and reports of lost lines are never skipped.
-                is_sound = whole[0] in _OPENINGS and whole[-2] == _CLOSING and b'"lines_lost"' not in whole
-                if is_sound:
-                    continue
             event = event_in(whole)
             if not event:  # an unreadable line has no time, so it gets the stamp of the previous line
                 self.has_holes = True
@@ -223,6 +252,17 @@ class _Tail:
         if is_last and self.rest and (unfinished := event_in(self.rest)) is not None:
             self.rest = b""
             yield unfinished
+
+
+def _is_sound(lines: bytes) -> bool:
+    """Return whether lines look whole, and report no lost lines. A filter may pass over no other lines."""
+    is_whole = lines[0] in _OPENINGS and lines.endswith(b"\n") and not _BAD_BREAK.search(lines)
+    return is_whole and b'"lines_lost"' not in lines
+
+
+def begin_before(since_ns: int, events: Iterator[Event]) -> bool:
+    """Return whether the first of a file's events is older than a time. Then no earlier event is needed."""
+    return 0 < time_ns(next(events, {})) < since_ns
 
 
 def event_in(line: bytes) -> Event | None:
@@ -249,15 +289,7 @@ def log_since(path: Path, since_ns: int) -> bytes:
     except FileNotFoundError:  # the file has just been rotated
         return b""
     with file:
-        size = os.fstat(file.fileno()).st_size
-        back = _TAIL_BYTES
-        while since_ns and back < size:
-            file.seek(size - back)
-            file.readline()  # the rest of a line
-            if 0 < time_ns(event_in(file.readline()) or {}) < since_ns:
-                return file.read()
-            back *= 2
-        file.seek(0)
+        _Tail(path.name, file, ()).skip(partial(begin_before, since_ns))
         return file.read()
 
 

@@ -9,6 +9,8 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Annotated
 
@@ -33,7 +35,7 @@ from zactor.cli.selection import RunTimes, TimeSpan, warn_of_unknown_node
 from zactor.cli.terminal import has_colours
 from zactor.debug.coverage import log_starts
 from zactor.debug.event_text import HIDDEN, node_of, text_of
-from zactor.debug.runlog import Event, RunLog, time_ns
+from zactor.debug.runlog import Event, RunLog, begin_before, time_ns
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
@@ -52,6 +54,9 @@ WRITTEN_NS = 2_000_000_000
 """The time after `--until` for which `--follow` waits for events that are not written yet."""
 
 _WORDS = re.compile(rb"[A-Za-z0-9_]+").findall
+
+TAIL_SHARE = 1 / 16
+"""The share of a log in which `--tail` looks from the end, before it reads all. So a rare event costs little more."""
 
 NAMES_COMPARED = 2_000
 """The most event names that are searched for a suggestion. Each message of `logging` is a name, so there are many."""
@@ -153,8 +158,17 @@ def logs(
     if context:
         may_fit = None
     say_starts(log_starts(where), span.first_ns)
-    # The id of a message means nothing in another run.
-    for events in _followed(home, where, may_fit, run == "latest" and not request) if follow else _all(where, may_fit):
+
+    def skip_older(log: RunLog) -> None:
+        if context or request:  # these depend on events that are not shown
+            return
+        if span.first_ns and times.origin_ns is None:  # the stamps of a simulation are not its true time
+            log.skip(partial(begin_before, span.first_ns))
+        if tail is not None:
+            log.skip(partial(_has_enough, tail, scope + tests), TAIL_SHARE)
+
+    goes_on = run == "latest" and not request  # the id of a message means nothing in another run
+    for events in _followed(home, where, may_fit, skip_older, goes_on) if follow else _all(where, may_fit, skip_older):
         for test in scope if context else scope + tests:
             events = filter(test, events)
         if context:
@@ -181,9 +195,19 @@ def logs(
             )
 
 
-def _all(where: Path, may_fit: Callable[[bytes], bool] | None) -> Iterator[Iterable[Event]]:
+def _has_enough(count: int, tests: Sequence[Callable[[Event], bool]], events: Iterator[Event]) -> bool:
+    """Return whether `count` of the events pass all tests."""
+    for test in tests:
+        events = filter(test, events)
+    return sum(1 for _ in islice(events, count)) == count
+
+
+def _all(
+    where: Path, may_fit: Callable[[bytes], bool] | None, skip_older: Callable[[RunLog], None]
+) -> Iterator[Iterable[Event]]:
     """Yield all events of a run as one batch, and then warn of the log's gaps."""
     with RunLog(where) as log:
+        skip_older(log)
         yield log.read(is_last=True, may_fit=may_fit)
         say_holes(log.with_holes())  # the events that report a hole may have been filtered out
         for name in log.unfinished():
@@ -191,12 +215,17 @@ def _all(where: Path, may_fit: Callable[[bytes], bool] | None) -> Iterator[Itera
 
 
 def _followed(
-    home: Home | None, where: Path, may_fit: Callable[[bytes], bool] | None, goes_on: bool
+    home: Home | None,
+    where: Path,
+    may_fit: Callable[[bytes], bool] | None,
+    skip_older: Callable[[RunLog], None],
+    goes_on: bool,
 ) -> Iterator[Iterable[Event]]:
     """Yield batches of a run's events as they are written. Announce a new run, and with `goes_on` follow that run."""
     newest = where.name
     while True:
         with RunLog(where) as log:
+            skip_older(log)
             while not goes_on or newest == where.name:
                 yield _next_batch(log, may_fit, is_last=False)
                 time.sleep(FOLLOW_S)
