@@ -4,9 +4,9 @@ A watch is a long poll, and no stream. The store answers a watch once, and the c
 revision of that answer. So a replica keeps nothing that a failover could lose.
 
 A waiting watch has seen all changes so far, and no change has matched. Watches of the same range form a *group*. After
-a batch, the new changes are matched once for each group, and groups of a single key are found by a lookup. So a batch
-that nobody watches costs next to nothing. A replica that catches up applies many batches before it asks for the
-answers, so the changes are also matched before each compaction: a dropped change could no longer be matched.
+a batch, the groups are looked up by their *stem*, the prefix that all keys of their range share. So a batch that nobody
+watches costs next to nothing. A replica that catches up applies many batches before it asks for the answers, so the
+changes are also matched before each compaction: a dropped change could no longer be matched.
 
 While a range is quiet, the backlog could compact the revision from which its watches have started. So a quiet watch
 gets an answer without changes in time, like etcd's progress notification.
@@ -18,6 +18,7 @@ A client that cannot take parts gets the whole revision, or an error.
 from __future__ import annotations
 
 from bisect import bisect_left
+from os.path import commonprefix
 from typing import NamedTuple
 
 from zactor.message import encode
@@ -54,6 +55,11 @@ class Group(NamedTuple):
     end: bytes | None
     start: int  # a future revision; 0: the watches take any further change
 
+    @property
+    def stem(self) -> bytes:
+        """A prefix of each key in the range."""
+        return self.key if self.end is None else commonprefix([self.key, self.end])  # noqa: RUF071 - no paths
+
 
 class Watches:
     """The waiting watches of a store, by their tokens."""
@@ -61,7 +67,7 @@ class Watches:
     def __init__(self, backlog: Backlog) -> None:
         self._backlog = backlog
         self._groups: dict[Group, dict[int, None]] = {}  # the tokens of each group
-        self._ranges: dict[Group, None] = {}  # the groups that a lookup of a key does not find
+        self._stems: dict[int, dict[bytes, dict[Group, None]]] = {}  # the groups by the size of their stem, and by it
         self._waiting: dict[int, tuple[Group, int]] = {}  # by token, oldest first: the group, and `Backlog.end` then
         # All changes before this one were matched with the watches. Invariant: backlog.first <= _matched_end.
         self._matched_end = backlog.end
@@ -84,8 +90,8 @@ class Watches:
             raise TooMuch(f"too many watches: {WATCHES_MAX} are already waiting; ask another replica")
         group = Group(watch.key, watch.end, watch.start if watch.start > revision + 1 else 0)
         self._groups.setdefault(group, {})[token] = None
-        if group.end is not None or group.start:
-            self._ranges[group] = None
+        stem = group.stem
+        self._stems.setdefault(len(stem), {}).setdefault(stem, {})[group] = None
         self._waiting[token] = group, self._backlog.end
         return None
 
@@ -97,7 +103,16 @@ class Watches:
             del self._groups[group][token]
             if not self._groups[group]:
                 del self._groups[group]
-                self._ranges.pop(group, None)
+                self._remove_stem(group)
+
+    def _remove_stem(self, group: Group) -> None:
+        stem = group.stem
+        stems = self._stems[len(stem)]
+        del stems[stem][group]
+        if not stems[stem]:
+            del stems[stem]
+        if not stems:
+            del self._stems[len(stem)]
 
     def start_anew(self, backlog: Backlog) -> None:
         """Switch to a new backlog after a rewind. Each watch gets an empty answer, so that its client asks again."""
@@ -157,23 +172,26 @@ class Watches:
         return answers
 
     def _matched(self, new: list[Item], revision: int) -> list[WatchAnswer]:
-        keys = sorted({item.key: None for item in new})
+        places: dict[bytes, list[int]] = {}  # by key: the indices of its changes
+        for index, item in enumerate(new):
+            places.setdefault(item.key, []).append(index)
+        keys = sorted(places)
         answers: list[WatchAnswer] = []
-        for group in self._touched(keys):
-            key, end, start = group
-            matched = [item for item in new if item.modified >= start and is_in(item.key, key, end)]
+        for group in self._near(keys):
+            indices = sorted([index for key in _within(keys, group) for index in places[key]])
+            matched = [new[index] for index in indices if new[index].modified >= group.start]
             if matched:
                 answers += self._answer(list(self._groups[group]), _page(matched, revision))
         return answers
 
-    def _touched(self, keys: list[bytes]) -> list[Group]:
-        """Return the groups of watches whose ranges have any of the sorted `keys`.
-
-        Thousands of watches may wait for a key each, as for locks. So such groups are looked up, and not scanned.
-        """
-        # A plain tuple equals a `Group`, and its creation costs no Python call for each changed key.
-        single = [Group(key, None, 0) for key in keys if (key, None, 0) in self._groups]
-        return single + [group for group in self._ranges if _touches(keys, group)]
+    def _near(self, keys: list[bytes]) -> list[Group]:
+        """Return the groups whose stem is a prefix of any of the keys."""
+        found: dict[Group, None] = {}
+        for size, stems in self._stems.items():
+            for prefix in {key[:size]: None for key in keys}:
+                if prefix in stems:
+                    found |= stems[prefix]
+        return list(found)
 
     def _notify_quiet(self, revision: int) -> list[WatchAnswer]:
         """Answer the watches that have waited for `QUIET_MAX` changes with the present revision alone."""
@@ -193,9 +211,10 @@ class Watches:
         return [WatchAnswer(token, answer) for token in tokens]
 
 
-def _touches(keys: list[bytes], group: Group) -> bool:
-    index = bisect_left(keys, group.key)
-    return index < len(keys) and is_in(keys[index], group.key, group.end)
+def _within(keys: list[bytes], group: Group) -> list[bytes]:
+    """Return those of the sorted keys that are in the range of a group."""
+    end = group.key + b"\0" if group.end is None else group.end
+    return keys[bisect_left(keys, group.key) : bisect_left(keys, end) if end else None]
 
 
 def _page(matched: list[Item], revision: int) -> Changes:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import pickle
+import random
 
 import pytest
 
@@ -171,3 +173,22 @@ def test_a_watch_that_has_ended_leaves_nothing_in_memory() -> None:
     waiting.remove(1)
 
     assert b"apple" not in pickle.dumps(waiting)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_each_waiting_watch_gets_the_changes_in_its_range_and_no_others(seed: int) -> None:
+    rng = random.Random(seed)
+    keys = [bytes(letters) for size in (1, 2, 3) for letters in itertools.product(b"\0a\xff", repeat=size)]
+    ranges = [(key, rng.choice([None, b"", op.prefix_end(key), rng.choice(keys)])) for key in rng.choices(keys, k=60)]
+    machine = Machine()
+    for token, (key, end) in enumerate(ranges):
+        machine.watch(token, key, end, start=1)
+    changed = rng.choices(keys, k=6)
+
+    machine.batch(*(op.Put(key, b"") for key in changed))
+
+    for token, (first, end) in enumerate(ranges):
+        told = [item.key for item in machine.told[token].items] if token in machine.told else []
+        assert told == [key for key in changed if op.is_in(key, first, end)]
+        machine.store.unwatch(token)
+    assert not machine.store._watches._stems
