@@ -18,7 +18,6 @@ A client that cannot take parts gets the whole revision, or an error.
 from __future__ import annotations
 
 from bisect import bisect_left
-from os.path import commonprefix
 from typing import NamedTuple
 
 from zactor.message import encode
@@ -58,7 +57,12 @@ class Group(NamedTuple):
     @property
     def stem(self) -> bytes:
         """A prefix of each key in the range."""
-        return self.key if self.end is None else commonprefix([self.key, self.end])  # noqa: RUF071 - no paths
+        if self.end is None:
+            return self.key
+        size = 0
+        while size < min(len(self.key), len(self.end)) and self.key[size] == self.end[size]:
+            size += 1
+        return self.key[:size]
 
 
 class Watches:
