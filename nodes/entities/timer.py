@@ -88,7 +88,7 @@ class CopyTimer(CoreTimer):
         """Wait for a leader whose process is busy, as well as for a slow disk."""
         self._watches_disk = False
         is_busy = self._delays.allow_for(now_ns, was_late=was_late)
-        return is_busy or super()._delays_election(now_ns, was_late=was_late)
+        return is_busy or self._copy.saving.pace.delays_election(now_ns)
 
     def _leave_to_faster_disks(self, because: str) -> None:
         self._give_up(because)

@@ -205,6 +205,10 @@ class PaxosLeadership:
         if now_ns >= self._heartbeat_ns:
             self._beat()
 
+    def postpone_check(self, now_ns: int) -> None:
+        """Give the acceptors another election timeout to answer. Each read and each value needs a quorum of its own."""
+        self._check_ns = now_ns + self._paxos.settings.election_timeout_ns
+
     def receive(self, source: str, message: SlotsAccepted | HeartbeatReply | ReminderReply) -> None:
         """Handle a peer's answer. `MultiPaxos.receive` has checked that the answer is for this ballot."""
         progress = self.progress.get(source)

@@ -30,6 +30,9 @@ class Member:
         self.timers: dict[int, float] = {}
         self.ticks: list[int] = []
         self.core: Any = SimpleNamespace(leadership=None, deadline_ns=5 * S, tick=self.ticks.append)
+        self.excuses: list[int] = []
+        self.core.excuse_silence = self.excuses.append
+        self.core.leader_heard_ns = 0
         self.pace = SimpleNamespace(delays_election=ignore, should_hand_over=ignore, on_election=ignore)
         self.saving = SimpleNamespace(is_full=False, pace=self.pace)
         self.regrouping = SimpleNamespace(is_alone=False)
@@ -94,6 +97,20 @@ def test_a_tick_that_is_over_a_heartbeat_late_lets_the_mail_in_once(late_ns: int
         assert member.arm() == [0.0]
         member.fire(9 * S)
         assert member.ticks == [9 * S]
+
+
+@pytest.mark.parametrize(("leads", "excuses_s"), [(False, [10, 30]), (True, [10, 20, 30])], ids=["follower", "leader"])
+def test_a_late_follower_excuses_each_silence_once_and_a_late_leader_always(leads: bool, excuses_s: list[int]) -> None:
+    member = Member()
+    member.core.leadership = object() if leads else None
+
+    for time_s, heard_s in ((10, 1), (20, 1), (30, 21)):
+        member.core.leader_heard_ns = heard_s * S
+        member.arm()
+        member.fire(time_s * S)
+        member.fire(time_s * S)
+
+    assert member.excuses == [each * S for each in excuses_s]
 
 
 @pytest.mark.parametrize("leads", [False, True], ids=["follower", "leader"])

@@ -2,7 +2,8 @@
 
 A core takes silence for the death of its leader. But the silence may be the member's own fault: a process that was
 paused finds its deadline passed, while the leader's heartbeats lie unread in its mailbox. So a tick that comes late
-first lets the mail in. A member that must not run for leader gets no ticks at all, and its core never times out.
+first lets the mail in. On a busy machine the others have stood still, too, and have sent nothing. So after a late tick
+they get another election timeout. A member that must not run for leader gets no ticks, and its core never times out.
 
 A leader without peers has nobody to send heartbeats to, and nobody can depose it. So it *rests*: its timer is set only
 for a lease or a watch that is going to end. Each turn checks that the rest may go on.
@@ -52,6 +53,7 @@ class CoreTimer:
         self._ticked_ns = 0
         self._next_look_ns = 0
         self._is_late = False  # a late tick is being repeated, behind the mail
+        self._excused_ns: int | None = None  # when the leader was last heard, as of the last late tick
         self._is_patient = False  # no election may begin before the next tick
         self._may_rest = self.allows_rest and not _has_periodic_hook(type(member))
         self._resting: object | None = None  # the leadership under which the member rests
@@ -183,7 +185,13 @@ class CoreTimer:
             return False
         return not (self._member.saving.is_full or self._founding.doubt or self._is_patient)
 
-    def _delays_election(self, now_ns: int, *, was_late: bool) -> bool:  # noqa: ARG002 - copies of shards use it
+    def _delays_election(self, now_ns: int, *, was_late: bool) -> bool:
+        """Allow for a pause of this process, and return whether an election must wait for a slow disk."""
+        core = self._member.core
+        # A follower excuses each silence only once. Else a process that is always late would never run for leader.
+        if was_late and (core.leadership is not None or core.leader_heard_ns != self._excused_ns):
+            self._excused_ns = core.leader_heard_ns
+            core.excuse_silence(now_ns)
         return self._member.saving.pace.delays_election(now_ns)
 
     def _leave_to_faster_disks(self, because: str) -> None:

@@ -61,6 +61,9 @@ class Core(Protocol):
     def tick(self, now_ns: int) -> None:
         """Note the time, and act on the timeouts that have passed."""
 
+    def excuse_silence(self, now_ns: int) -> None:
+        """Give the leader, or a leader's followers, another election timeout, since this member has stood still."""
+
     def leader_lost(self, now_ns: int) -> None:
         """Note that the leader is gone."""
 
