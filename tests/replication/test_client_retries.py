@@ -25,7 +25,7 @@ from zactor.replication.messages import (
     Unavailable,
     Watch,
 )
-from zactor.replication.route import FIRST_ATTEMPT_S, SUSPECTED_TIMES
+from zactor.replication.route import FIRST_ATTEMPT_S
 
 REPLICAS = [Ref[Any](name) for name in "abc"]
 
@@ -213,11 +213,11 @@ def test_a_repeated_query_keeps_its_level_and_only_a_linearizable_one_needs_the_
 
 
 @pytest.mark.parametrize("kind", [Submit, Renew])
-def test_timeouts_double_but_not_while_followers_name_the_leader_that_hangs(kind: type[Message[Any]]) -> None:
+def test_timeouts_double_but_not_while_followers_miss_the_leader_that_hangs(kind: type[Message[Any]]) -> None:
     host = Replicas()
     client = SessionClient(host, REPLICAS)
-    names_a = NotLeader("it follows", "a")
-    host.fault = in_turn(kind, AskTimeout("no answer"), names_a, names_a, AskTimeout("no answer"))
+    names_none = NotLeader("its leader is silent", "")
+    host.fault = in_turn(kind, AskTimeout("no answer"), names_none, names_none, AskTimeout("no answer"))
 
     async def work() -> None:
         await client.open()
@@ -293,7 +293,7 @@ def test_requests_that_have_timed_out_together_search_for_the_leader_once(reques
     run(host, work)
 
     targets = [name for name, _ in host.attempts]
-    assert (targets.count("a"), len(targets)) == (21, 21 + SUSPECTED_TIMES)
+    assert (targets.count("a"), len(targets)) == (21, 22)
 
 
 def test_a_large_change_does_not_spend_its_time_at_a_hung_leader_once_a_follower_has_answered_quickly() -> None:
@@ -310,4 +310,4 @@ def test_a_large_change_does_not_spend_its_time_at_a_hung_leader_once_a_follower
     assert run(host, work) == bytes(10**6) + b"!"
     assert [name for name, _ in host.attempts[:4]] == ["a", "b", "c", "a"]
     assert host.attempts[2][1] > GIVE_UP_S / 2
-    assert host.attempts[3][1] == 8 * FIRST_ATTEMPT_S
+    assert host.attempts[3][1] == 4 * FIRST_ATTEMPT_S

@@ -33,7 +33,7 @@ def test_a_route_knows_the_other_replicas_and_pauses_briefly_only_among_many() -
     route.failed(A, AskTimeout())
 
     assert (route.others, route.pause_s_max, Route((A,)).pause_s_max) == ([A, C], PAUSE_S_MAX_OF_MANY, PAUSE_S_MAX)
-    assert not route.names_hung(Refused("only `NotLeader` names a leader", "a"))
+    assert not route.keeps_timeout(Refused("only `NotLeader` names a leader", "a"))
 
 
 def test_the_members_of_one_lineage_of_one_group_share_a_judge(virtual) -> None:

@@ -1,4 +1,4 @@
-"""Where a client asks: it is told who leads, and does not believe those who name one that does not answer."""
+"""Where a client asks: it is told who leads, and avoids a replica that has failed."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 from zactor.errors import AskTimeout, ConnectionLost
 from zactor.message import Ref
 from zactor.replication.messages import NotLeader
-from zactor.replication.route import AVOIDED_NS, FIRST_ATTEMPT_S, SUSPECTED_TIMES, Route
+from zactor.replication.route import AVOIDED_NS, FIRST_ATTEMPT_S, FIRST_ATTEMPT_S_MAX, SUSPECTED_TIMES, Route
 
 A, B, C = (Ref[Any](name) for name in "abc")
 
@@ -30,14 +30,14 @@ def test_one_that_knows_nobody_sends_it_on_after_a_pause() -> None:
     assert route.current == B
 
 
-def test_one_that_does_not_answer_is_not_asked_while_others_name_it() -> None:
+def test_one_that_does_not_answer_is_asked_again_only_when_another_names_it() -> None:
     route = Route((A, B, C))
     assert not route.failed(A, AskTimeout())
     for target in (B, C, B):
         assert route.current == target
-        assert not route.failed(target, not_leader("a"))
-    assert route.failed(route.current, not_leader("b"))
-    assert route.current == B
+        assert not route.failed(target, not_leader())
+    assert route.failed(route.current, not_leader("a"))
+    assert route.current == A
 
 
 def test_one_that_is_named_again_and_again_is_asked_once_more() -> None:
@@ -105,11 +105,24 @@ def test_a_replica_gets_no_watch_for_a_while_after_one_has_failed() -> None:
     assert watched(8) == {"b"}
 
 
-def test_only_a_suspect_that_timed_out_counts_as_hung_until_another_leader_is_named() -> None:
+def test_refusals_keep_the_timeout_only_after_a_timeout_until_a_leader_is_named() -> None:
     for error, is_hung in ((ConnectionLost(), False), (AskTimeout(), True)):
         route = Route((A, B, C))
         route.failed(A, error)
-        assert (route.names_hung(not_leader("a")), route.names_hung(not_leader("c"))) == (is_hung, False)
+        assert (route.keeps_timeout(not_leader()), route.keeps_timeout(AskTimeout())) == (is_hung, False)
         route.failed(B, not_leader("c"))
-        assert not route.names_hung(not_leader("a"))
+        assert not route.keeps_timeout(not_leader("a"))
         assert route.failed(C, not_leader("a"))
+
+
+def test_the_first_timeout_is_twice_the_longest_recent_wait_within_its_bounds() -> None:
+    route = Route((A, B, C))
+
+    def timeout_after(waited_s: float, at_s: int) -> float:
+        route.note_wait(at_s * 10**9 - int(waited_s * 1e9), at_s * 10**9)
+        return route.first_attempt_s
+
+    assert timeout_after(0.001, 1) == FIRST_ATTEMPT_S
+    assert [timeout_after(*each) for each in ((0.4, 2), (0.001, 3), (0.3, 11), (0.001, 20))] == [0.8] * 4
+    assert timeout_after(0.001, 22) == FIRST_ATTEMPT_S
+    assert timeout_after(9.0, 40) == FIRST_ATTEMPT_S_MAX

@@ -216,7 +216,7 @@ class _LeaderSearch(NamedTuple):
                 value = await answer
             except RETRIED as error:
                 has_failed = True
-                if not route.names_hung(error):
+                if not route.keeps_timeout(error):
                     number += 1
                 await self.failed(target, error, budget)
                 next_s = budget.timeout_after_failure_s(error, timeout_s, route.attempt_s(number))
@@ -526,10 +526,13 @@ class SessionClient:
             while True:
                 submit = submit or (yield from self._submit_of(change).__await__())
                 attempt = submit.attempt
+                began_ns = self._door.now_ns()
                 try:
                     answers = yield from attempt.answer.__await__()
                     self._heard_ns = self._door.now_ns()
-                    if budget is not None:
+                    if budget is None:
+                        self._route.note_wait(began_ns, self._heard_ns)
+                    else:
                         self._route.note_recovery()
                     return change.own(answers)
                 except SessionExpired as error:
@@ -537,6 +540,8 @@ class SessionClient:
                     submit.check_not_made(error)
                     change.cancel()  # the change was surely not made, so it may go into a new session
                 except RETRIED as error:
+                    if budget is None:
+                        self._route.note_wait(began_ns, self._door.now_ns())
                     budget = yield from submit.retry(attempt, error, self._leader_search, budget).__await__()
                 except (TooLarge, Refused) as error:
                     submit.check_not_made(error)
@@ -551,13 +556,25 @@ class SessionClient:
         await change.wait_for_marks(search)
         return change.submit or change.join(self._gather(await _with_room(self._opened, search), change.size))
 
-    def _ask_again(
-        self, query: Query, error: Failure, target: Ref[Any], first: Awaitable[bytes], recoveries: int
-    ) -> Awaitable[bytes]:
-        """Go on with a query whose `first` attempt has failed. That began when the route had so many `recoveries`."""
-        if not isinstance(error, OtherGroup) and self._route.has_recovered_since(recoveries):
-            return self._ask_group(query)
-        return self._ask_group(query, target, first)  # `ask` awaits the failed attempt again, and learns where to go
+    def _answer_to_query(
+        self, query: Query, target: Ref[Any], first: Awaitable[bytes], recoveries: int
+    ) -> Generator[object, None, bytes]:
+        """Await a query's `first` attempt, which began at so many `recoveries` of the route, and repeat it."""
+        began_ns = self._door.now_ns()
+        try:
+            answer = yield from first.__await__()
+        except (OtherGroup, *RETRIED) as error:
+            is_outdated = not isinstance(error, OtherGroup) and self._route.has_recovered_since(recoveries)
+        else:
+            if self.origin is None:
+                self.origin = query.origin
+            return answer
+        finally:
+            if query.level == "linearizable":  # a follower that hangs says nothing about the leader's pace
+                self._route.note_wait(began_ns, self._door.now_ns())
+        # With `first`, `ask` awaits the failed attempt again, and learns where to go.
+        insisting = self._ask_group(query) if is_outdated else self._ask_group(query, target, first)
+        return (yield from insisting.__await__())  # type: ignore[no-any-return]
 
     def _begin_mark(self, mark: Mark) -> None:
         """Let a mark hold back each change that begins from now on."""
@@ -676,7 +693,7 @@ class _Submit:
         self.may_be_done = self.may_be_done or _may_be_handled(error)
         is_outdated = budget is None and route.has_recovered_since(attempt.recoveries)
         budget = budget or search.new_budget()
-        is_longer = not route.names_hung(error)
+        is_longer = not route.keeps_timeout(error)
         if not is_outdated:
             await search.failed(attempt.target, error, budget, _unknown(error) if self.may_be_done else None)
         if self.attempt is attempt:
@@ -810,16 +827,7 @@ class _Question:
         self._first = door.ask(self._target, message, route.first_attempt_s)
 
     def __await__(self) -> Generator[object, None, bytes]:
-        client = self._client
-        try:
-            answer = yield from self._first.__await__()
-        except (OtherGroup, *RETRIED) as error:
-            insisting = client._ask_again(self._message, error, self._target, self._first, self._recoveries)
-        else:
-            if client.origin is None:
-                client.origin = self._message.origin
-            return answer
-        return (yield from insisting.__await__())
+        return self._client._answer_to_query(self._message, self._target, self._first, self._recoveries)
 
 
 class LogPlace(NamedTuple):

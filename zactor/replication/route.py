@@ -1,8 +1,10 @@
 """A client's search for the leader: a replica that does not lead names the leader (Raft thesis 6.2). Pure.
 
-To follow each hint blindly is slow when the leader hangs. The followers go on naming that leader until the next
-election, and each attempt there costs a whole timeout. So a replica that has not answered is *suspected*. While others
-name the suspect, the client mostly asks the other replicas again, which will be the first to know the next leader.
+A replica whose attempt has failed is *suspected*, and the client asks the others. After a timeout, the suspect may hang
+or be slow. The others know which: they name a leader only while they hear from it, so the client follows their hint. A
+suspect that has failed in another way, as by `Overloaded`, is asked again only when it was named several times.
+
+The first timeout follows the measured times, so that a slow group gets each request once.
 """
 
 from __future__ import annotations
@@ -20,14 +22,18 @@ ATTEMPT_S = 10.0
 """The longest usual timeout of an attempt, in seconds. On a busy disk, a sync may wait for many others."""
 
 FIRST_ATTEMPT_S = 0.15
-"""The first timeout if there are several replicas; it then doubles. A needless repetition does no harm."""
+FIRST_ATTEMPT_S_MAX = 2.0
+"""The bounds of the first timeout if there are several replicas. A needless repetition does no harm."""
+
+REMEMBERED_NS = 10 * 10**9
+"""The time for which a slow answer prolongs the first timeout. Quick reads between slow changes do not shorten it."""
 
 PAUSE_S_MAX = 0.5
 PAUSE_S_MAX_OF_MANY = 0.04
 """The longest pause between attempts: among several replicas one leads again in less than half a second."""
 
 SUSPECTED_TIMES = 8
-"""The number of times that others must name a suspected replica before it is asked again."""
+"""The number of times that others must name a suspect before it is asked again, unless it has timed out."""
 
 AVOIDED_NS = 30 * 10**9
 """The time for which a replica gets no watch after a failed watch. A hung replica holds each watch for long."""
@@ -40,6 +46,8 @@ class Route:
     """
 
     _hangs = False  # the suspect's attempt has timed out
+    _slow_ns = 0  # the longest recent wait for a first attempt
+    _slow_until_ns = 0
 
     recoveries = 0
     """The number of requests that were answered after a failed attempt."""
@@ -84,7 +92,17 @@ class Route:
         """Return the timeout of attempt `number`, which counts from 0."""
         if not self.is_of_many:
             return ATTEMPT_S
-        return Backoff(FIRST_ATTEMPT_S, ATTEMPT_S).at(number)
+        measured_s = min(2 * self._slow_ns / 1e9, FIRST_ATTEMPT_S_MAX)
+        return max(measured_s, Backoff(FIRST_ATTEMPT_S, ATTEMPT_S).at(number))
+
+    def note_wait(self, began_ns: int, now_ns: int) -> None:
+        """Note how long a first attempt was awaited, whatever its end. A timeout so doubles the next first timeout."""
+        waited_ns = now_ns - began_ns
+        if waited_ns > self._slow_ns or now_ns > self._slow_until_ns:
+            self._slow_ns = waited_ns
+            self.first_attempt_s = self.attempt_s(0)
+        if 2 * waited_ns >= self._slow_ns:
+            self._slow_until_ns = now_ns + REMEMBERED_NS
 
     def any(self) -> Ref[Any]:
         """Return the replicas in turn, for requests that need no leader."""
@@ -103,14 +121,13 @@ class Route:
     def __len__(self) -> int:
         return len(self._targets)
 
-    def names_hung(self, error: Failure) -> bool:
-        """Return whether `error` names as the leader a suspect that has not answered in time.
+    def keeps_timeout(self, error: Failure) -> bool:
+        """Return whether the attempt after `error` gets no more time, since a follower of a silent suspect has refused.
 
-        The next attempt then gets no more time. Followers name a leader that hangs many times, and at once. If each
-        answer doubled the timeout, the next attempt at that leader would last long after the election.
+        Followers refuse many times, and at once. If each refusal doubled the timeout, the next attempt at a leader that
+        hangs would last long after the election.
         """
-        suspected = self._suspected
-        return self._hangs and isinstance(error, NotLeader) and suspected is not None and error.detail == suspected.name
+        return self._hangs and self._suspected is not None and isinstance(error, NotLeader)
 
     def note_recovery(self) -> None:
         """Note that a request was answered after a failed attempt."""
@@ -143,7 +160,7 @@ class Route:
         if leader is None or leader == target:
             self.current = self._next(target) if leader is None else target
             return False
-        if leader == self._suspected:
+        if leader == self._suspected and not self._hangs:
             self._named += 1
             if self._named % SUSPECTED_TIMES:
                 self.current = self._next(target)
