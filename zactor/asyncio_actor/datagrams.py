@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
+from contextvars import copy_context
 from typing import Any
 
 from zactor.asyncio_actor.addresses import ANY, Endpoint, SocketFacts, endpoint_of, text_of
@@ -26,6 +27,7 @@ class DatagramSocket(asyncio.DatagramTransport):
         self._peer = peer
         self._protocol = protocol
         self._is_closing = False
+        self.context = copy_context()  # the network calls the protocol in it
         network.datagram_sockets[own[1]] = self
 
     def __hash__(self) -> int:

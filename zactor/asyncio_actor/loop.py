@@ -14,7 +14,7 @@ import socket
 import sys
 import sysconfig
 import traceback
-from asyncio import Future
+from asyncio import Future, Server
 from asyncio.tasks import _register_task
 from collections.abc import Callable, Iterable
 from contextvars import Context
@@ -287,16 +287,26 @@ class ProgramLoop(DrivenLoop):
 
     async def create_server(
         self, protocol_factory: Callable[[], Any], host: Any = None, port: Any = None, **options: Any
-    ) -> StreamServer:
+    ) -> Server:
         """Listen for connections of TCP. Several hosts count as all addresses of the actor."""
         self._check(options)
         host = host if isinstance(host, str) else None
-        server = StreamServer(
-            self, self.network, self.network.bound(host, port, self.network.servers.__contains__), protocol_factory
-        )
+        sockets: Any = [
+            StreamServer(self, self.network, self.network.bound(host, port, self.network.servers.__contains__))
+        ]
+        server = Server(self, sockets, protocol_factory, None, options.get("backlog", 100), None)
         if options.get("start_serving", True):
             await server.start_serving()
         return server
+
+    def _start_serving(
+        self, protocol_factory: Callable[[], Any], listener: StreamServer, _tls: None, server: Server, *_more: object
+    ) -> None:
+        """Take connections at a socket. asyncio's `Server` calls this method and the next."""
+        listener.serve(protocol_factory, server)
+
+    def _stop_serving(self, listener: StreamServer) -> None:
+        listener.close()
 
     async def create_connection(
         self, protocol_factory: Callable[[], Any], host: Any = None, port: Any = None, **options: Any

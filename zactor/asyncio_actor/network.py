@@ -168,7 +168,7 @@ class Network:
         streams = self.unsent
         self.unsent = {}
         for stream in streams:
-            stream.flush()
+            stream.context.run(stream.flush)
 
     # --- receiving
     def take(self, sender: str, packet: Packet) -> None:
@@ -177,12 +177,12 @@ class Network:
         if isinstance(packet, Datagram):
             address, port = endpoint_of(packet.to)
             if (taker := self.datagram_sockets.get(port)) is not None and taker.accepts(address):
-                taker.take(packet)
+                taker.context.run(taker.take, packet)
             elif packet.wants_refusal:
                 self.outside.send(sender, Unreachable(source=packet.source))
         elif isinstance(packet, Unreachable):
             if (source := self.datagram_sockets.get(endpoint_of(packet.source)[1])) is not None:
-                source.take_refusal()
+                source.context.run(source.take_refusal)
         elif isinstance(packet, Connect):
             address, port = endpoint_of(packet.to)
             if (server := self.servers.get(port)) is not None and server.accepts(address):
@@ -190,7 +190,7 @@ class Network:
             else:
                 self.send(sender, Reset(connection=packet.connection ^ 1))
         elif (stream := self.streams.get((sender, packet.connection))) is not None:
-            stream.take(packet)
+            stream.context.run(stream.take, packet)
         elif isinstance(packet, Accept | Segment):
             self.send(sender, Reset(connection=packet.connection ^ 1))
 
@@ -199,7 +199,7 @@ class Network:
         self.down.add(actor)
         for (peer, _), stream in list(self.streams.items()):
             if peer == actor:
-                stream.break_off()
+                stream.context.run(stream.break_off)
 
 
 def os_error(number: int, detail: str = "") -> OSError:

@@ -14,6 +14,7 @@ import gc
 import socket
 from collections import deque
 from collections.abc import Callable
+from contextvars import copy_context
 from typing import Any
 
 from zactor.asyncio_actor.addresses import Endpoint, SocketFacts
@@ -49,6 +50,7 @@ class StreamSocket(asyncio.Transport):
         self._peer = peer
         self._number = number
         self._protocol: Any = None
+        self.context = copy_context()  # of the code that has last begun to read; the network calls the protocol in it
         self.opened: asyncio.Future[None] = loop.create_future()
         self.on_lost: Callable[[], None] = lambda: None
         self._is_closing = False
@@ -81,8 +83,9 @@ class StreamSocket(asyncio.Transport):
     def attach(self, protocol: Any) -> None:
         """Give an open connection its protocol, which then gets whatever has come."""
         self._protocol = protocol
+        self.context = copy_context()
         self._loop.call_soon(protocol.connection_made, self)
-        self._loop.call_soon(self._deliver)
+        self._loop.call_soon(self._deliver, context=self.context)
 
     def take(self, packet: StreamPacket) -> None:
         """Handle a packet of the other end."""
@@ -165,11 +168,14 @@ class StreamSocket(asyncio.Transport):
                     self.close()
             elif self._reset is not None:
                 self._lose(self._reset)
-        except Exception as error:  # asyncio ends the connection, and reports the error
+        except Exception as error:  # asyncio ends the connection, and reports all errors but those of the system
+            if not isinstance(error, OSError):
+                facts = {"exception": error, "transport": self, "protocol": self._protocol}
+                self._loop.call_exception_handler({"message": "Fatal error: a call of the protocol failed.", **facts})
             self._lose(error)
-            raise
+            return
         if self._incoming or self._has_eof or self._reset is not None:
-            self._loop.call_soon(self._deliver)
+            self._loop.call_soon(self._deliver, context=self.context)
         read = self._received - len(self._incoming)
         if read - self._reported >= WINDOW_BYTES // 2 and not self._is_lost:
             self._reported = read
@@ -276,7 +282,8 @@ class StreamSocket(asyncio.Transport):
         """Undo `pause_reading`."""
         if self._is_paused:
             self._is_paused = False
-            self._loop.call_soon(self._deliver)
+            self.context = copy_context()
+            self._loop.call_soon(self._deliver, context=self.context)
 
     def close(self) -> None:
         """Send the bytes that were written, and then close."""
