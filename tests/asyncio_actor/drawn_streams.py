@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import bisect
+import contextvars
 import random
 import socket
 from typing import NamedTuple
@@ -25,6 +26,9 @@ SOCKET_BUFFER_BYTES = 128 << 10
 ENDINGS = ("write_eof", "close", "abort")
 CONTENT = random.Random(0).randbytes(1 << 16) * 128
 """The bytes that each end writes, from the beginning."""
+
+STEP = contextvars.ContextVar("step", default=0)
+"""The number of the step whose context a callback has."""
 
 
 class Step(NamedTuple):
@@ -44,9 +48,11 @@ class End:
         self.events = []
         self.borders = [0]  # the offset at which each write ends
         self.has_flooded = False
+        self.contexts = {}
 
     def begin(self, transport):
         self.transport = transport
+        self.contexts["made"] = STEP.get()
         for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
             transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, option, SOCKET_BUFFER_BYTES)
 
@@ -76,6 +82,7 @@ class End:
             "events": sorted(self.events, key=str),
             "whole writes": bisect.bisect_right(borders, len(self.got)),
             "has a part": len(self.got) not in borders,
+            "contexts": dict(self.contexts),
             "is intact": CONTENT.startswith(self.got),
             "is closing": self.transport.is_closing(),
             "is blocked": self.is_blocked(),
@@ -120,6 +127,7 @@ class ProtocolEnd(End, asyncio.Protocol):
 
     def eof_received(self):
         self.note("eof", None)
+        self.contexts["eof"] = STEP.get()
         return self.half_closes
 
     def connection_lost(self, exc):
@@ -240,12 +248,14 @@ class Program:
         self.server = None
         self.accepted = asyncio.Queue()
         self.closing = []
+        self.forever = None  # the task in `serve_forever` of the newest server
 
     async def listen(self, kind):
         def accept():
             self.accepted.put_nowait(end := new_end(kind))
             return end
 
+        self.forever = None
         if kind == "stream":
             self.server = await asyncio.start_server(lambda *pair: accept().take(*pair), "127.0.0.1", self.port)
         else:
@@ -271,9 +281,18 @@ class Program:
 
     async def stop_listening(self):
         self.server.close()
-        self.closing.append(asyncio.create_task(self.server.wait_closed()))
+        await self.wait_for_server("wait_closed")
+
+    async def wait_for_server(self, method):
+        self.closing.append(asyncio.create_task(getattr(self.server, method)()))
+        self.forever = self.closing[-1] if method == "serve_forever" else self.forever
+        await asyncio.sleep(0)
+
+    async def cancel_serving(self):
+        self.forever.cancel()
 
     async def take(self, step):
+        STEP.set(STEP.get() + 1)
         for name, *values in step.calls:
             if step.end is None:
                 await getattr(self, name)(*values)
@@ -291,6 +310,9 @@ class Program:
             return Step(None, (("connect", rng.choice(KINDS)),))
         if self.server.is_serving() and rng.random() < 0.03:
             return Step(None, (("stop_listening",),))
+        if self.server.is_serving() and rng.random() < 0.1:
+            forever = ("cancel_serving",) if self.forever else ("wait_for_server", "serve_forever")
+            return Step(None, (rng.choice([forever, ("wait_for_server", "wait_closed")]),))
         newest = range(len(self.ends))[-2:]
         steps = [Step(index, tuple(calls)) for index in newest for calls in self.ends[index].choices(rng)]
         return rng.choice(steps or [Step(None, ())])

@@ -19,7 +19,7 @@ from zactor.testing import Simulated, SimulationEscape, library_setting
 
 LIBRARY = """\
 import asyncio, concurrent.futures, importlib.resources, logging, os, pathlib, shutil, socket, sqlite3, subprocess
-import sys, threading, time, traceback
+import signal, sys, threading, time, traceback
 from socket import gethostbyname
 
 async def work():
@@ -106,6 +106,11 @@ def escape_of_work():
         ("os.system('touch made')", "another process"),
         ("time.sleep(0.01)", "time.sleep"),
         ("asyncio.new_event_loop()", "an event loop of its own"),
+        ("signal.alarm(0)", "signal.alarm"),
+        ("signal.set_wakeup_fd(-1)", "signal.set_wakeup_fd"),
+        ("asyncio.get_running_loop().set_debug(True)", "the debug mode"),
+        ("await asyncio.to_thread(lambda: threading.Event().wait(1))", "a thread that waits"),
+        ("asyncio.get_running_loop().run_in_executor(concurrent.futures.Executor(), int)", "another executor"),
     ],
 )
 def test_a_way_out_is_refused_with_the_library_s_line_though_the_library_catches_it(install, tmp_path, line, what):
@@ -113,6 +118,20 @@ def test_a_way_out_is_refused_with_the_library_s_line_though_the_library_catches
 
     assert escape_of_work().startswith(f"8 uses {what}")
     assert not (tmp_path / "made").exists()
+
+
+@pytest.mark.parametrize("line", ["time.sleep(1)", "os.mkdir('made')", "await asyncio.create_subprocess_exec('true')"])
+def test_an_escape_names_the_library_s_line_the_user_s_and_a_way_out(install, line):
+    class Wrapper(AsyncioActor):
+        async def main(self):
+            await importlib.import_module("leaky").work()
+
+    install(line)
+    words = r"leaky/__init__.py:7, called from \S+test_escapes.py:\d+, uses .*; \w+"
+
+    with pytest.raises(SimulationEscape, match=words), Simulated(1) as stage:  # noqa: PT012
+        stage.add("a", Wrapper)
+        stage.run(1.05)
 
 
 def test_an_error_within_a_library_names_the_library_s_line_and_the_user_s(install, monkeypatch):

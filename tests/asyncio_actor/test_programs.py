@@ -6,11 +6,14 @@ import asyncio
 import contextlib
 import errno
 import gc
+import signal
 import socket
 import ssl
 import subprocess
 import sys
 
+import fastapi
+import httpx
 import pytest
 
 from zactor import ActorFailed, AsyncioActor, Down, UserError, launch, method
@@ -76,7 +79,7 @@ async def collect(_host):
     return protocol
 
 
-def test_time_is_the_actor_s_and_a_thread_runs_at_once(hosts):
+def test_time_is_the_actor_s_and_a_thread_takes_little_of_it(hosts):
     async def job(host):
         began_ns = host.now_ns()
         with pytest.raises(TimeoutError):
@@ -281,19 +284,22 @@ async def fail():
     raise LookupError("no ink")
 
 
-@pytest.mark.parametrize("way", ["task", "kept task", "callback", "gather", "executor"])
+@pytest.mark.parametrize("way", ["task", "nested task", "handled task", "callback", "gather", "executor"])
 def test_an_error_that_nobody_reads_counts_at_once(hosts, way):
     async def job(host):
         if way == "callback":
             asyncio.get_running_loop().call_later(1, {}.__getitem__, "ink")
         elif way == "gather":
-            asyncio.gather(fail(), asyncio.sleep(5))
+            asyncio.gather(fail(), asyncio.sleep(0.5))
         elif way == "executor":
             loop = asyncio.get_running_loop()
             loop.call_later(1, loop.run_in_executor, None, {}.__getitem__, "ink")
+        elif way == "nested task":
+            asyncio.create_task(asyncio.wait_for(asyncio.shield(fail()), 5))  # noqa: RUF006
         else:
-            host.task = asyncio.create_task(fail())
-            host.task = host.task if way == "kept task" else None
+            if way == "handled task":
+                asyncio.get_running_loop().set_exception_handler(lambda *_: None)
+            asyncio.create_task(fail())  # noqa: RUF006
 
     on(hosts, "a", job)
 
@@ -317,6 +323,49 @@ def test_an_error_in_a_local_variable_counts_unless_it_is_read_later(is_read, mo
         stage.add("a", Host)
         on(stage, "a", job)
         stage.run(10)
+
+
+@pytest.mark.parametrize(
+    "start", [lambda: asyncio.create_task(fail()), lambda: asyncio.gather(fail(), asyncio.sleep(5))]
+)
+def test_an_error_in_an_attribute_counts_if_it_is_never_read(start):
+    async def job(host):
+        host.future = start()
+
+    with pytest.raises(AssertionError, match="a raised LookupError"), Simulated(1) as stage:  # noqa: PT012
+        stage.add("a", Host)
+        on(stage, "a", job)
+        stage.run(10)
+
+
+def test_threads_end_in_any_order(hosts):
+    async def job(_host):
+        return [await each for each in asyncio.as_completed([asyncio.to_thread(int, number) for number in range(20)])]
+
+    ended = on(hosts, "a", job)
+
+    assert ended != sorted(ended) == list(range(20))
+
+
+def test_a_handler_of_a_signal_is_not_that_of_the_simulator(hosts):
+    async def job(_host):
+        signal.signal(signal.SIGTERM, print)
+
+    before = signal.getsignal(signal.SIGTERM)
+    on(hosts, "a", job)
+
+    assert signal.getsignal(signal.SIGTERM) == before
+
+
+def test_fastapi_runs_a_plain_endpoint(hosts):
+    app = fastapi.FastAPI()
+    app.get("/")(lambda: "tea")
+
+    async def job(_host):
+        async with httpx.AsyncClient(transport=httpx.ASGITransport(app)) as client:
+            return (await client.get("http://a/")).json()
+
+    assert on(hosts, "a", job) == "tea"
 
 
 def test_a_gather_or_a_thread_that_is_awaited_or_cancelled_is_no_trouble(hosts):
@@ -436,7 +485,7 @@ def test_what_is_not_simulated_is_an_error_with_its_line(hosts, words):
 
 
 def test_a_handler_that_would_keep_the_packets_out_is_told_to_interleave(hosts):
-    Host.jobs |= {"quick": lambda _host: asyncio.to_thread(int), "slow": lambda _host: asyncio.sleep(1)}
+    Host.jobs |= {"quick": lambda _host: asyncio.sleep(0), "slow": lambda _host: asyncio.sleep(1)}
 
     hosts.ask("a", Host.do_alone("quick"))
     with pytest.raises(ActorFailed, match="declare the handler with interleave=True"):

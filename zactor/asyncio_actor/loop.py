@@ -7,33 +7,40 @@ from __future__ import annotations
 
 import errno
 import heapq
+import inspect
 import itertools
 import math
 import random
+import signal
 import socket
 import sys
-import sysconfig
 import traceback
-from asyncio import Future, Server
+from asyncio import BaseEventLoop, Future, Server, iscoroutine, sleep
+from asyncio.log import logger
 from asyncio.tasks import _register_task
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from types import FrameType
 from typing import Any, Protocol
+from weakref import WeakKeyDictionary
 
 from zactor.asyncio_actor.addresses import ANY, LOOPBACK, Endpoint, text_of
 from zactor.asyncio_actor.datagrams import DatagramSocket
+from zactor.asyncio_actor.handles import ProgramHandle, ProgramTimer
 from zactor.asyncio_actor.network import Network, Outside, os_error
 from zactor.asyncio_actor.packets import Connect
 from zactor.asyncio_actor.servers import StreamServer
 from zactor.asyncio_actor.streams import StreamSocket, collecting
+from zactor.asyncio_actor.threads import THREAD_S_MAX, WorkerThreads
 from zactor.errors import is_own_file
 from zactor.introspection.frames import PRIMITIVE_MODULES, as_coroutine, waiting_frames
 from zactor.loop.driven import DrivenLoop
 from zactor.loop.set_order import NumberedGathering
-from zactor.loop.tasks import LoopFuture, LoopTask, LoopTimer
-from zactor.sim.escapes import escape
+from zactor.loop.tasks import LoopFuture, LoopTask
+from zactor.sim.escapes import escape, is_of_python, place_of
 from zactor.sim.programs import ProgramGuard
 
 REFUSAL_S = 0.001
@@ -42,7 +49,15 @@ REFUSAL_S = 0.001
 ROUNDS_MAX = 10_000
 """So often the loop may rest and go on in one turn. More is spinning, as with a writer that never waits."""
 
-_ASYNCIO = f"{sysconfig.get_path('stdlib')}/asyncio/"
+_STEPS = ("advance", "_go_on_after", "result", "_work", "submit")
+"""The functions of a loop that have a future in a variable while an error passes them."""
+
+_WAYS_OUT = {
+    "TLS": "turn TLS off for the simulation",
+    "a thread": "use asyncio.to_thread",
+    "an event loop of its own": "await the coroutine in `main`, and leave the loop as it is",
+}
+"""The advice of an escape, by the thing that the program has used."""
 
 
 class LoopOwner(Outside, Protocol):
@@ -64,16 +79,22 @@ class LoopOwner(Outside, Protocol):
 class ProgramLoop(DrivenLoop):
     """The loop of the actor `name`."""
 
+    slow_callback_duration = 0.1  # no callback takes any simulated time
+
     def __init__(self, name: str, owner: LoopOwner, rng: random.Random) -> None:
         super().__init__()
         self.network = Network(name, owner, rng, self.call_later)
+        self.threads = WorkerThreads(self, rng)
         self._owner = owner
         self._guard = ProgramGuard(name, partial(setattr, self, "failure"))
         self._now_ns: int | None = None  # while `run` runs
-        self._timers: list[tuple[int, int, LoopTimer]] = []  # a heap by time and order
+        self._timers: list[tuple[int, int, Any]] = []  # a heap by time and order
         self._order = itertools.count()
         self._failed: list[Any] = []  # tasks, and the futures of `gather` and of `run_in_executor`
         self._handler: Callable[..., object] | None = None
+        self._handled: object = None  # the error that the handler has now
+        self._signals: set[int] = set()
+        self._asyncgens: WeakKeyDictionary[Any, None] = WeakKeyDictionary()  # unlike a WeakSet, it keeps their order
 
     # --- for the actor
     def run(self, first: Callable[..., object] | None = None, *values: object) -> None:
@@ -88,13 +109,14 @@ class ProgramLoop(DrivenLoop):
                 for _ in range(ROUNDS_MAX):
                     self.run_ready()
                     self.network.flush()
+                    if not self.ready:
+                        self._report_failed()
                     if not self.ready or self.failure is not None:
                         break
                 else:
                     self.stop_spinning()
             if self.failure is not None:
                 raise self.failure
-            self._report_failed()
             self._plan_timer(self._now_ns)
         finally:
             self._now_ns = None
@@ -124,20 +146,33 @@ class ProgramLoop(DrivenLoop):
         if self._timers:
             self._owner.wake_in(self._timers[0][0] - now_ns)
 
+    def expect_reading(self, future: Future[Any]) -> None:
+        """Have the error of a future reported, unless the program reads it."""
+        self._failed.append(future)
+
     def _report_failed(self) -> None:
-        """Report the errors of tasks that nobody has read. asyncio would wait for the garbage collector."""
-        unread = [task for task in self._failed if not task.is_error_read]
+        """Report the unread errors of futures that the program has dropped. One that it holds may be awaited later."""
+        unread = [each for each in reversed(self._failed) if not each.is_error_read]
         self._failed = []
-        held = _in_variables(self.tasks.values()) if unread else set()
-        for task in unread:
-            if id(task) in held:  # as between `task = create_task(...)` and `await task`
-                self._owner.may_fail(task.unread_error, lambda task=task: task.is_error_read)  # type: ignore[misc]
+        while unread:
+            future = unread.pop()
+            error = future.unread_error
+            _clear_own_frames(error)
+            unheld = object()
+            if sys.getrefcount(future) > sys.getrefcount(unheld):
+                self._owner.may_fail(error, partial(getattr, future, "is_error_read"))
             else:
-                self._owner.failed(task.unread_error)
+                message = f"{'Task' if isinstance(future, LoopTask) else 'Future'} exception was never retrieved"
+                self.call_soon(self._handle, {"message": message, "exception": error, "future": future})
 
     # --- for `DrivenLoop`
-    def note_generator(self, _generator: Any) -> None:
-        """Do not hold an async generator, so that the program can drop it."""
+    def make_callback(self, callback: Any, args: tuple[Any, ...], context: Context | None) -> ProgramHandle:
+        """Return the handle for a call."""
+        return ProgramHandle(callback, args, self, context)
+
+    def note_generator(self, generator: Any) -> None:
+        """Note an async generator without holding it, so that the program can drop it."""
+        self._asyncgens[generator] = None
 
     def end_generator(self, generator: Any) -> None:
         """Close an async generator that the program has dropped, as asyncio does."""
@@ -148,24 +183,11 @@ class ProgramLoop(DrivenLoop):
         """Remember a task that has failed. `gather` reads the errors of its tasks, so its future stands for them."""
         is_failed_gather = isinstance(future, NumberedGathering) and isinstance(future.unread_error, Exception)
         if is_failed_gather or isinstance(future, LoopTask):
-            self._failed.append(future)
+            self.expect_reading(future)
 
     def callback_failed(self, error: BaseException) -> None:
-        """Report the error of a callback. As in asyncio, the loop goes on."""
-        if self.is_unloaded or self.failure is not None:
-            return
-        self._owner.failed(error)
-        if self._handler is not None:
-            self._handler(self, {"message": "Exception in callback", "exception": error})
-
-    def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Report an error that asyncio cannot raise. One that a task has raised, too, counts once."""
-        error = context.get("exception")
-        is_of_task = any(error is task.unread_error for task in self._failed if not task.is_error_read)
-        if self.is_in_run and not is_of_task:
-            super().call_exception_handler(context)
-
-    default_exception_handler = call_exception_handler
+        """Report an error that has left a callback. As in asyncio, the loop goes on."""
+        self._handle({"message": "Exception in callback", "exception": error})
 
     def check_caller(self) -> None:
         """Plan a run for a call from a handler of the actor, such as a `put_nowait`."""
@@ -177,19 +199,20 @@ class ProgramLoop(DrivenLoop):
         if caller.f_globals.get("__name__") in PRIMITIVE_MODULES:
             caller.f_locals["self"]._loop = None
 
-    def refusal(self, what: str) -> BaseException:
-        """Return the error for something that is not simulated, with the program's line."""
+    def refusal(self, what: str, way_out: str = "") -> BaseException:
+        """Return the error for something that is not simulated, with the program's lines."""
         stack = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
         frames = list(itertools.takewhile(lambda frame: frame is not self._guard.base, stack))
         frames += reversed(list(waiting_frames(self.task.get_coro()))) if self.task else ()
-        return escape(f"{_program_line(frames)} uses {what}, which an AsyncioActor cannot simulate")
+        way_out = way_out or _WAYS_OUT.get(what, "replace that call for the simulation")
+        return escape(f"{_program_place(frames)} uses {what}, which an AsyncioActor cannot simulate; {way_out}")
 
     def stop_spinning(self) -> None:
         """Fail the actor, whose time cannot go on."""
         tasks = (each for each in reversed([*self.tasks.values(), *self.ready]) if isinstance(each, LoopTask))
         frames = list(waiting_frames(next(tasks).get_coro())) if self.tasks else []
         self.failure = escape(
-            f"{_program_line(frames[::-1])} spins, and no simulated time passes meanwhile; sleep for more than 0"
+            f"{_program_place(frames[::-1])} spins, and no simulated time passes meanwhile; sleep for more than 0"
         )
 
     # --- time
@@ -199,52 +222,99 @@ class ProgramLoop(DrivenLoop):
 
     def call_later(
         self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> LoopTimer:
+    ) -> ProgramTimer:
         """Plan a call after a number of simulated seconds."""
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
     def call_at(
         self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
-    ) -> LoopTimer:
+    ) -> ProgramTimer:
         """Plan a call at a time of the actor's clock."""
-        timer = LoopTimer(callback, args, context)
-        timer.due_s = when
+        timer = ProgramTimer(when, callback, args, self, context)
         if when != math.inf:
             heapq.heappush(self._timers, (math.ceil(max(0, when) * 1e9), next(self._order), timer))
             self.check_caller()
         return timer
 
-    # --- the process
-    def run_in_executor(self, _executor: object, function: Callable[..., Any], /, *values: Any) -> LoopFuture:
-        """Call a function at once, as a simulation does for each thread."""
-        future = self.create_future()
-        try:
-            future.set_result(function(*values))
-        except Exception as error:
-            future.set_exception(error)
-            self._failed.append(future)
-        return future
+    def _timer_handle_cancelled(self, _timer: ProgramTimer) -> None:
+        """Hear from asyncio's `TimerHandle` of its end. The timer stays in the heap until it is the first."""
 
-    def set_default_executor(self, _executor: object) -> None:
-        """Do nothing, since no function runs in a thread."""
-
-    def add_signal_handler(self, *_values: object) -> None:
-        """Do nothing, since a simulated process gets no signal."""
-
-    def remove_signal_handler(self, _signal: int) -> bool:
-        """Return False, since no handler is set."""
-        return False
-
-    def set_debug(self, _is_on: bool) -> None:
-        """Do nothing, since the checks of that mode need a real clock."""
-
+    # --- errors
     def set_exception_handler(self, handler: Callable[..., object] | None) -> None:
-        """Have a function called with the error of each callback. The error still counts."""
+        """Have a function called with each error that asyncio cannot raise. The error still counts."""
+        if not (handler is None or callable(handler)):
+            raise TypeError(f"A callable object or None is expected, got {handler!r}")
         self._handler = handler
 
     def get_exception_handler(self) -> Any:
         """Return the function of `set_exception_handler`."""
         return self._handler
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """Report an error that asyncio cannot raise. The finalizer of a future comes at no certain moment."""
+        is_of_finalizer = "future" in context and str(context.get("message")).endswith(" was never retrieved")
+        if self.is_in_run and not (is_of_finalizer or collecting):
+            self._handle(context)
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Count an error, or log a message without one. An error that a task has raised, too, counts once."""
+        error = context.get("exception")
+        if error is None:
+            logger.error(context.get("message") or "Unhandled exception in event loop")
+        elif error is not self._handled and all(
+            error is not each.unread_error or each.is_error_read for each in self._failed
+        ):
+            self._owner.failed(error)
+
+    def _handle(self, context: dict[str, Any]) -> None:
+        if self.is_unloaded or self.failure is not None:
+            return
+        if self._handler is None or context.get("exception") is not None:
+            self.default_exception_handler(context)
+        if self._handler is not None:
+            self._handled = context.get("exception")
+            try:
+                self._handler(self, context)
+            except Exception as error:
+                self.default_exception_handler({"exception": error})
+            self._handled = None
+
+    # --- the process
+    def run_in_executor(self, executor: object, func: Callable[..., Any], *args: Any) -> LoopFuture:
+        """Call a function as a thread would."""
+        return self.threads.submit(executor, func, args)
+
+    def set_default_executor(self, executor: object) -> None:
+        """Set the executor that `run_in_executor` takes for None."""
+        if not isinstance(executor, ThreadPoolExecutor):
+            raise TypeError("executor must be ThreadPoolExecutor instance")
+        self.threads.default = executor
+
+    async def shutdown_default_executor(self, timeout: float | None = None) -> None:  # noqa: ARG002
+        """Refuse further calls in the default executor, and wait for the earlier ones, which never take long."""
+        self.threads.is_default_shut = True
+        await sleep(2 * THREAD_S_MAX)
+
+    shutdown_asyncgens = BaseEventLoop.shutdown_asyncgens
+
+    def add_signal_handler(self, sig: int, callback: object, *_args: object) -> None:
+        """Note that a signal has a handler. It is never called, since a simulated process gets no signal."""
+        if iscoroutine(callback) or inspect.iscoroutinefunction(callback):
+            raise TypeError("coroutines cannot be used with add_signal_handler()")
+        if signal.Signals(sig) in (signal.SIGKILL, signal.SIGSTOP):
+            raise RuntimeError(f"sig {sig:d} cannot be caught")
+        self._signals.add(sig)
+
+    def remove_signal_handler(self, sig: int) -> bool:
+        """Undo `add_signal_handler`, and return whether the signal had a handler."""
+        had_handler = signal.Signals(sig) in self._signals
+        self._signals.discard(sig)
+        return had_handler
+
+    def set_debug(self, enabled: bool) -> None:
+        """Refuse the debug mode, whose checks need a real clock and real threads."""
+        if enabled:
+            raise self.refusal("the debug mode of asyncio", "leave it off in the simulation")
 
     # --- sockets
     async def getaddrinfo(
@@ -367,20 +437,17 @@ class ProgramLoop(DrivenLoop):
             raise self.refusal("another family of addresses than IPv4")
 
 
-def _program_line(frames: Iterable[FrameType]) -> str:
-    """Return the first of some frames that belongs neither to zactor nor to asyncio, as `FILE:LINE`."""
-    for frame in frames:
-        file = frame.f_code.co_filename
-        if not (is_own_file(file) or file.startswith(_ASYNCIO)):
-            return f"{file}:{frame.f_lineno}"
-    return "a callback"
+def _program_place(frames: Iterable[FrameType]) -> str:
+    """Return the place of the frames that belong neither to zactor nor to Python."""
+    others = (each for each in frames if not is_own_file(each.f_code.co_filename))
+    return place_of([each for each in others if not is_of_python(each)])
 
 
-def _in_variables(tasks: Iterable[LoopTask]) -> set[int]:
-    """Return the ids of the objects that waiting tasks have in their local variables, or in containers there."""
-    values = [value for task in tasks for frame in waiting_frames(task.get_coro()) for value in frame.f_locals.values()]
-    for value in values[:]:
-        if type(value) in (list, tuple, set, dict):
-            values += value
-            values += value.values() if isinstance(value, dict) else ()
-    return set(map(id, values))
+def _clear_own_frames(error: BaseException) -> None:
+    """Drop the variables of the loop's ended frames in a traceback, by which an error would hold its own future."""
+    for first, _ in traceback.walk_tb(error.__traceback__):
+        frame: FrameType | None = first
+        with suppress(RuntimeError):  # the frame still runs
+            while frame is not None and frame.f_code.co_name in _STEPS and is_own_file(frame.f_code.co_filename):
+                frame.clear()
+                frame = frame.f_back

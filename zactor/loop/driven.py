@@ -99,6 +99,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
     """The queue and the tasks of a loop. After a `failure` no more code runs."""
 
     cancellation: ClassVar[type[CancelledError]] = CancelledError
+    make_callback: Any = LoopCallback
     end_generator: Any = None  # a subclass that holds no generators closes the dropped ones in this method
 
     # Most runs never set these, and so pay no memory for them.
@@ -152,6 +153,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
                     self.stop_spinning()
         finally:
             self.thread = 0
+            entry = None  # type: ignore[assignment]  # a traceback may hold this frame, which must not hold a task
             ready.clear()  # not earlier: `CancelOrder` keeps indexes, and `ending.py` reads `ready[-1]`
             self._leave(outer)
 
@@ -352,7 +354,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
         self.check_caller()
         if not self.uses_asyncio:
             self.begin_asyncio()
-        entry = LoopCallback(callback, args, context)
+        entry: LoopCallback = self.make_callback(callback, args, context)
         if args and getattr(callback, "__qualname__", "") == ANYIO_CANCELS:
             self._cancel_repeats = self._cancel_repeats or CancelRepeats()
             if self._cancel_repeats.lets_rest(args[0], entry):

@@ -141,7 +141,7 @@ class EffectGuard:
         if not (is_guarded or is_program) or (self.is_replay and event == "socket.__new__" and not is_program):
             return
         if what := _OTHERS.get(event) or self._refused_file(event, values):
-            place = place_of(users or frames or of_program or ())
+            place = place_of(of_program or users or frames)
             raise self.error_for(self.refusal(place, what, is_file=event in _FILES))
 
     def _refused_file(self, event: str, values: tuple[Any, ...]) -> str:

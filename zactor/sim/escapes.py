@@ -27,6 +27,7 @@ import builtins
 import copyreg
 import ctypes
 import datetime
+import errno
 import functools
 import importlib.util
 import io
@@ -34,6 +35,7 @@ import itertools
 import os
 import pkgutil
 import random
+import signal
 import socket
 import sys
 import sysconfig
@@ -123,7 +125,14 @@ _OF_MACHINE = (
 _NEW_LOOP = "asyncio.new_event_loop"
 _HOST_NAME = "socket.gethostname"
 
+_USE_SIGNALS = (
+    *("alarm", "setitimer", "raise_signal", "pthread_kill", "pthread_sigmask", "set_wakeup_fd", "siginterrupt"),
+    *("pause", "sigwait", "sigwaitinfo", "sigtimedwait"),
+)
+"""The functions of `signal` that would send, block or await the signals of the simulator."""
+
 _IN_A_PROGRAM = {
+    **{f"signal.{name}": (f"signal.{name}", "use a timer or an event of asyncio") for name in _USE_SIGNALS},
     "time.sleep": ("time.sleep", "use await asyncio.sleep(...)"),
     "os._exit": ("os._exit", "raise an exception in `main`"),
     _NEW_LOOP: ("an event loop of its own", "await the coroutine on the running loop"),
@@ -146,6 +155,7 @@ class Program(Protocol):
 
     base: FrameType | None
     host_name: str
+    signal_handlers: dict[int, Any]
 
     def sample(self, interrupted: FrameType) -> None:
         """Raise if the program spins."""
@@ -247,7 +257,23 @@ def _timed_uuid(version: int, watch: _Watch, node: int | None = None, clock_seq:
     return uuid.UUID(int=(times[version] | version << 12) << 64 | (0x8000 | sequence) << 48 | node)
 
 
+def _signal_handler(_watch: _Watch, signalnum: int) -> Any:
+    usual = signal.default_int_handler if signalnum == signal.SIGINT else signal.SIG_DFL
+    return programs[-1].signal_handlers.get(signal.Signals(signalnum), usual)
+
+
+def _set_signal_handler(watch: _Watch, signalnum: int, handler: object) -> Any:
+    """Note a program's handler, which is never called. The real signals belong to the simulator."""
+    if signalnum in (signal.SIGKILL, signal.SIGSTOP):
+        raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+    earlier = _signal_handler(watch, signalnum)
+    programs[-1].signal_handlers[signalnum] = handler
+    return earlier
+
+
 _VIRTUAL: dict[str, Callable[..., Any]] = {
+    "signal.signal": _set_signal_handler,
+    "signal.getsignal": _signal_handler,
     **_RARE_CLOCKS,
     **{f"uuid.{name}": functools.partial(_timed_uuid, int(name[-1])) for name in _TIMED_UUIDS},
     _HOST_NAME: lambda _watch: programs[-1].host_name,
@@ -423,7 +449,7 @@ class _Guard:
                 sleeps_s[-1] += max(0, *values)
             return None
         caller = _caller_of(sys._getframe(1))
-        if name == _HOST_NAME and not caller.is_program:
+        if not (self._instead or caller.is_program):  # the function is guarded only in a program
             return self._original(*values, **named)
         if self._is_virtual_for(caller):
             if name == "time.sleep" and self._is_stored:
@@ -576,15 +602,28 @@ def frames_of_program(frame: FrameType | None) -> list[FrameType] | None:
         if file.startswith(_OWN):
             if not (frames or file.startswith(_OF_LOOPS) or frame.f_code is _Guard.__call__.__code__):
                 return None
-        elif package not in sys.stdlib_module_names and file[:1] != "<":
+        elif not is_of_python(frame):
             frames.append(frame)
         frame = frame.f_back
     return frames
 
 
 def place_of(frames: Sequence[FrameType]) -> str:
-    """Return the file and the line of the first frame. A function of Python that a loop calls has no frame."""
-    return f"{frames[0].f_code.co_filename}:{frames[0].f_lineno}" if frames else "a callback"
+    """Return the line of the first frame, and that of its nearest caller in a user's file, for the start of a sentence.
+
+    A function of Python that a loop calls has no frame.
+    """
+    users = (each for each in frames if is_users_file(each.f_code.co_filename))
+    places = [
+        f"{each.f_code.co_filename}:{each.f_lineno}"
+        for each in dict.fromkeys((*frames[:1], *itertools.islice(users, 1)))
+    ]
+    return "{}, called from {},".format(*places) if places[1:] else next(iter(places), "a callback")
+
+
+def is_of_python(frame: FrameType) -> bool:
+    """Return whether a frame is of Python's library, or of generated code."""
+    return _package_of(frame) in sys.stdlib_module_names or frame.f_code.co_filename[:1] == "<"
 
 
 def _is_of_package(frame: FrameType) -> bool:
@@ -647,6 +686,7 @@ def _replacements() -> Iterator[_Replacement]:
         (random.Random, ("seed",), CHANCE),
         (uuid, _TIMED_UUIDS, CHANCE),
         (socket, ("gethostname",), ""),
+        (signal, ("signal", "getsignal", *_USE_SIGNALS), ""),
     ]
     for owner, names, instead in (*FORBIDDEN, *allowed):
         for name in names:

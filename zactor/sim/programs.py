@@ -14,6 +14,7 @@ import threading
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
+from signal import setitimer  # under this name it has no guard, which each run of a loop would pay for
 from types import CodeType, FrameType
 
 from zactor.errors import is_own_file
@@ -42,6 +43,7 @@ class ProgramGuard:
 
     def __init__(self, host_name: str, on_spin: Callable[[Exception], None]) -> None:
         self.host_name = host_name
+        self.signal_handlers: dict[int, object] = {}
         self.base: FrameType | None = None
         self._on_spin = on_spin
         self._has_timer = False
@@ -53,11 +55,11 @@ class ProgramGuard:
         programs.append(self)
         self._has_timer = threading.current_thread() is threading.main_thread() and _take_signal()
         if self._has_timer:
-            signal.setitimer(signal.ITIMER_VIRTUAL, SAMPLE_S, SAMPLE_S)
+            setitimer(signal.ITIMER_VIRTUAL, SAMPLE_S, SAMPLE_S)
 
     def __exit__(self, *_: object) -> None:
         if self._has_timer:
-            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+            setitimer(signal.ITIMER_VIRTUAL, 0)
         programs.pop()
         self.base = None
         self._lines = {}
