@@ -19,7 +19,7 @@ from zactor.testing import Simulated, SimulationEscape, library_setting
 
 LIBRARY = """\
 import asyncio, concurrent.futures, importlib.resources, logging, os, pathlib, shutil, socket, sqlite3, subprocess
-import signal, sys, threading, time, traceback
+import select, signal, sys, threading, time, traceback
 from socket import gethostbyname
 
 async def work():
@@ -89,10 +89,16 @@ def escape_of_work():
 @pytest.mark.parametrize(
     ("line", "what"),
     [
-        ("socket.socket()", "a socket"),
-        ("socket.getaddrinfo('localhost', 80)", "the real name server"),
-        ("gethostbyname('localhost')", "the real name server"),
-        ("await asyncio.get_running_loop().run_in_executor(None, gethostbyname, 'localhost')", "the real name server"),
+        ("socket.socket(socket.AF_INET6)", "a socket for something else"),
+        ("socket.socketpair()", "a socket"),
+        ("socket.socket().connect(('localhost', 80))", "a socket that blocks"),
+        ("socket.create_server(('localhost', 80)).accept()", "a socket that blocks"),
+        ("socket.socket(type=socket.SOCK_DGRAM).sendto(b'', ('<broadcast>', 9))", "a broadcast or multicast"),
+        ("socket.socket(type=socket.SOCK_DGRAM).sendto(b'', ('224.0.0.251', 9))", "a broadcast or multicast"),
+        ("socket.socket().setsockopt(socket.IPPROTO_IP, socket.IP_TTL, 1)", "the option"),
+        ("select.select([socket.socket(type=socket.SOCK_DGRAM)], [], [])", "a poll that blocks"),
+        ("socket.socket(fileno=0)", "a socket of the real system"),
+        ("asyncio.get_running_loop().add_reader(0, print)", "a socket or a pipe of the real system"),
         ("open('made', 'w')", "the file 'made'"),
         ("pathlib.Path('made').touch()", "the file 'made'"),
         ("os.mkdir('made')", "the file 'made'"),

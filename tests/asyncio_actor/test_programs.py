@@ -18,7 +18,7 @@ import pytest
 
 from zactor import ActorFailed, AsyncioActor, Down, UserError, launch, method
 from zactor import on as handler
-from zactor.asyncio_actor.streams import HIGH_WATER_BYTES, WINDOW_BYTES
+from zactor.asyncio_actor.streams import WINDOW_BYTES
 from zactor.testing import Simulated, SimulationEscape
 
 
@@ -158,7 +158,7 @@ def test_a_writer_waits_when_nobody_reads(hosts):
     kept = []
     on(hosts, "b/0", deaf)
 
-    assert WINDOW_BYTES < on(hosts, "a", job) < 2 * WINDOW_BYTES + 2 * HIGH_WATER_BYTES
+    assert WINDOW_BYTES < on(hosts, "a", job) < 2 * WINDOW_BYTES + 2 * 65_536
     on(hosts, "b/0", lambda _host: asyncio.to_thread(kept.pop().close))
 
 
@@ -212,7 +212,7 @@ def test_a_server_on_loopback_serves_only_its_own_actor(hosts):
 
 
 @pytest.mark.parametrize(
-    ("fault", "ending"), [("kill", "reset"), ("cut", "reset"), ("partition", "late"), ("slow", "late"), ("", "prompt")]
+    ("fault", "ending"), [("kill", "end"), ("cut", "reset"), ("partition", "late"), ("slow", "late"), ("", "prompt")]
 )
 def test_the_faults_of_a_simulation_reset_and_stall_a_stream(hosts, fault, ending):
     async def connect(host):
@@ -225,6 +225,8 @@ def test_the_faults_of_a_simulation_reset_and_stall_a_stream(hosts, fault, endin
             await host.reader.readexactly(4)
         except ConnectionResetError:
             return "reset"
+        except asyncio.IncompleteReadError:
+            return "end"
         finally:
             host.writer.close()
         return "late" if host.now_ns() - began_ns > 200e6 else "prompt"

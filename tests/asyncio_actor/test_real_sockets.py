@@ -10,7 +10,7 @@ import pytest
 from tests.asyncio_actor.drawn_streams import draw, follow
 from tests.support.ports import free_port
 from zactor import AsyncioActor, method
-from zactor.asyncio_actor.streams import StreamSocket
+from zactor.asyncio_actor.streams import Stream
 from zactor.testing import Simulated
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the simulated sockets follow those of Linux")
@@ -51,16 +51,16 @@ def test_many_drawn_programs_see_the_same_on_real_sockets(first):
 
 
 PLANTED = {
-    "abort": StreamSocket.close,
-    "write_eof": StreamSocket.close,
-    "pause_reading": lambda _self: None,
-    "get_write_buffer_size": lambda _self: 0,
+    "shut": lambda self, **_: self.close(resets=False),
+    "break_off": lambda _self: None,
+    "take_error": lambda _self: 0,
+    "_room": lambda _self: 1 << 30,
 }
 
 
 @pytest.mark.extra
 @pytest.mark.parametrize("name", PLANTED)
 def test_the_comparison_finds_a_planted_fault(name, monkeypatch):
-    monkeypatch.setattr(StreamSocket, name, PLANTED[name])
+    monkeypatch.setattr(Stream, name, PLANTED[name])
 
     assert any(difference(seed, patience_s=1) for seed in range(20))

@@ -15,13 +15,14 @@ from typing import Any
 from zactor.actor import ASYNC, WITH_ENVELOPE, Actor, Down, Up, on
 from zactor.asyncio_actor.addresses import address_of, named_by
 from zactor.asyncio_actor.loop import ProgramLoop
-from zactor.asyncio_actor.network import PathFaults
+from zactor.asyncio_actor.network import PathFaults, PeerState
 from zactor.asyncio_actor.packets import (
     Accept,
     Connect,
     Datagram,
     Finish,
     Packet,
+    Receipt,
     Reset,
     Segment,
     Unreachable,
@@ -73,7 +74,7 @@ class AsyncioActor(Actor):
         if not inspect.iscoroutinefunction(inspect.unwrap(cls.main)):
             raise TypeError(f"{cls.__name__}.main starts the program of an AsyncioActor; write `async def main(self)`")
         if any(cls._handlers[each].function is not AsyncioActor._take_notice for each in (Down, Up)):
-            raise TypeError(f"{cls.__name__} cannot handle Down or Up, by which an AsyncioActor resets its connections")
+            raise TypeError(f"{cls.__name__} cannot handle Down or Up, by which an AsyncioActor ends its connections")
         owner = next(each for each in cls.__mro__ if "on_start" in vars(each))
         if owner is cls or not issubclass(owner, AsyncioActor):  # a copy of a parent's method would hide a sibling's
             cls.on_start = _checking_loop(cls.on_start)  # type: ignore[method-assign, assignment]
@@ -119,7 +120,7 @@ class AsyncioActor(Actor):
     @on
     def _take_packet(
         self,
-        packet: Datagram | Unreachable | Connect | Accept | Segment | Finish | Window | Reset,
+        packet: Datagram | Unreachable | Connect | Accept | Segment | Finish | Window | Receipt | Reset,
         envelope: Envelope,
     ) -> None:
         assert envelope.sender is not None
@@ -130,7 +131,7 @@ class AsyncioActor(Actor):
     def _take_notice(self, notice: Down | Up) -> None:
         host = _host_of(self)
         network = host.loop.network
-        host.run(network.lose if isinstance(notice, Down) else network.down.discard, notice.ref.name)
+        host.run(network.lose if isinstance(notice, Down) else network.regain, notice.ref.name)
 
     @on
     def _wake(self, _: Wake) -> None:
@@ -321,9 +322,33 @@ class LoopHost:
             faults = PathFaults(100 if is_away else way.loses, way.doubles, way.reorders)
         return PathFaults(*self._reading("path", tuple(faults)))
 
+    def state_of(self, actor: str) -> PeerState:
+        """Return the truth about an actor. A `Down` does not tell its end from a partition or a pause."""
+        kernel = self._cell.kernel
+        world = kernel.world
+        state = PeerState(_life_of(kernel.cells.get(actor)))
+        if isinstance(world, ProcessWorld) and actor not in kernel.cells:
+            sim = world.sim
+            own = world.process
+            homes = (name for name, each in sim.processes.items() if actor in each.kernel.cells)
+            process = kernel.peers.process_of(actor) or next(homes, own)
+            is_up = process in sim.processes and sim.processes[process].up
+            state = PeerState(
+                life=_life_of(sim.cell_in(process, actor)) if is_up else 0,
+                is_reachable=not sim.network.way(process, own).shut,
+                blackouts=sim.blackouts[process],
+                cuts=sim.cuts[own, process] + sim.cuts[process, own],
+            )
+        return PeerState(*self._reading("peer", tuple(state)))
+
     def _reading(self, source: str, value: Any) -> Any:
         tap = self._cell.kernel.tap
         return value if tap is None else tap.reading(self._cell, {source: value})[source]
+
+
+def _life_of(cell: Cell | None) -> int:
+    host = getattr(cell and cell.actor, "_asyncio_host", None)
+    return 0 if host is None else int(host.loop.network.life)
 
 
 async def _result_of(function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Any:

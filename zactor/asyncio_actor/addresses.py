@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 import re
-import socket
 import zlib
 from collections.abc import Iterable
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 Endpoint: TypeAlias = tuple[str, int]
 
 ANY = "0.0.0.0"  # noqa: S104 - no socket is opened
 LOOPBACK = "127.0.0.1"
 
-_ALIASES = {"": ANY, "::": ANY, "localhost": LOOPBACK, "::1": LOOPBACK}
+_ALIASES = {"": ANY, "localhost": LOOPBACK}
 _NUMBERED = re.compile(r"(.*)[/-](\d+)")
 _HOSTS_MAX = 254
 
@@ -59,34 +59,6 @@ def endpoint_of(text: str) -> Endpoint:
     return address, int(port)
 
 
-class SocketFacts:
-    """Stands for the socket of a transport or a server. Programs ask it for its port, and set options on it."""
-
-    family = socket.AF_INET
-    proto = 0
-
-    def __init__(self, kind: socket.SocketKind, own: Endpoint, peer: Endpoint | None = None) -> None:
-        self.type = kind
-        self._own = own
-        self._peer = peer
-        self._options: dict[tuple[int, int], Any] = {}
-
-    def getsockname(self) -> Endpoint:
-        """Return the socket's own address and port."""
-        return self._own
-
-    def getpeername(self) -> Endpoint | None:
-        """Return the address and the port at the other end."""
-        return self._peer
-
-    def setsockopt(self, level: int, option: int, value: Any) -> None:
-        """Remember an option, which has no effect."""
-        self._options[level, option] = value
-
-    def getsockopt(self, level: int, option: int) -> Any:
-        """Return the value that was set for an option, or 0."""
-        return self._options.get((level, option), 0)
-
-    def extra(self) -> dict[str, Any]:
-        """Return the values for `get_extra_info` of a transport."""
-        return {"socket": self, "sockname": self._own, "peername": self._peer}
+def os_error(number: int, detail: str = "") -> OSError:
+    """Return the error that the system has for a number, such as `ConnectionResetError`."""
+    return OSError(number, ": ".join(filter(None, (os.strerror(number), detail))))

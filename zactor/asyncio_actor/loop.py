@@ -5,17 +5,15 @@ The loop runs only within a turn of its actor, and no time passes meanwhile. Beg
 
 from __future__ import annotations
 
-import errno
 import heapq
 import inspect
 import itertools
 import math
 import random
 import signal
-import socket
 import sys
 import traceback
-from asyncio import BaseEventLoop, Future, Server, iscoroutine, sleep
+from asyncio import BaseEventLoop, Future, iscoroutine, sleep
 from asyncio.log import logger
 from asyncio.tasks import _register_task
 from collections.abc import Callable, Iterable
@@ -27,24 +25,16 @@ from types import FrameType
 from typing import Any, Protocol
 from weakref import WeakKeyDictionary
 
-from zactor.asyncio_actor.addresses import ANY, LOOPBACK, Endpoint, text_of
-from zactor.asyncio_actor.datagrams import DatagramSocket
 from zactor.asyncio_actor.handles import ProgramHandle, ProgramTimer
-from zactor.asyncio_actor.network import Network, Outside, os_error
-from zactor.asyncio_actor.packets import Connect
-from zactor.asyncio_actor.servers import StreamServer
-from zactor.asyncio_actor.streams import StreamSocket, collecting
+from zactor.asyncio_actor.network import Network, Outside
+from zactor.asyncio_actor.socket_loop import SocketLoop, collecting
 from zactor.asyncio_actor.threads import THREAD_S_MAX, WorkerThreads
 from zactor.errors import is_own_file
 from zactor.introspection.frames import PRIMITIVE_MODULES, as_coroutine, waiting_frames
-from zactor.loop.driven import DrivenLoop
 from zactor.loop.set_order import NumberedGathering
 from zactor.loop.tasks import LoopFuture, LoopTask
 from zactor.sim.escapes import escape, is_of_python, place_of
 from zactor.sim.programs import ProgramGuard
-
-REFUSAL_S = 0.001
-"""How long it takes to learn that an actor is down. Without any time, a loop of attempts would spin."""
 
 ROUNDS_MAX = 10_000
 """So often the loop may rest and go on in one turn. More is spinning, as with a writer that never waits."""
@@ -76,17 +66,18 @@ class LoopOwner(Outside, Protocol):
         """Report an error at the end of the run, unless somebody has read it by then."""
 
 
-class ProgramLoop(DrivenLoop):
+class ProgramLoop(SocketLoop):
     """The loop of the actor `name`."""
 
     slow_callback_duration = 0.1  # no callback takes any simulated time
 
     def __init__(self, name: str, owner: LoopOwner, rng: random.Random) -> None:
         super().__init__()
-        self.network = Network(name, owner, rng, self.call_later)
+        self.network = Network(name, owner, rng, self)
         self.threads = WorkerThreads(self, rng)
         self._owner = owner
         self._guard = ProgramGuard(name, partial(setattr, self, "failure"))
+        self._guard.loop = self
         self._now_ns: int | None = None  # while `run` runs
         self._timers: list[tuple[int, int, Any]] = []  # a heap by time and order
         self._order = itertools.count()
@@ -108,7 +99,7 @@ class ProgramLoop(DrivenLoop):
             with self._guard:
                 for _ in range(ROUNDS_MAX):
                     self.run_ready()
-                    self.network.flush()
+                    self.poll()
                     if not self.ready:
                         self._report_failed()
                     if not self.ready or self.failure is not None:
@@ -130,8 +121,7 @@ class ProgramLoop(DrivenLoop):
     def unload(self, attributes: dict[str, object] | None = None) -> None:
         """End all connections and tasks, when the simulation is over. A task's open `StreamWriter` would warn."""
         self.is_unloaded = True
-        for stream in list(self.network.streams.values()):
-            stream.abort()
+        self.abort_transports()
         with self._guard:
             super().unload(attributes)
 
@@ -315,126 +305,6 @@ class ProgramLoop(DrivenLoop):
         """Refuse the debug mode, whose checks need a real clock and real threads."""
         if enabled:
             raise self.refusal("the debug mode of asyncio", "leave it off in the simulation")
-
-    # --- sockets
-    async def getaddrinfo(
-        self,
-        host: Any,
-        port: Any,
-        *,
-        family: int = 0,
-        type: int = 0,  # noqa: A002 - asyncio has this name
-        proto: int = 0,
-        flags: int = 0,
-    ) -> list[tuple[Any, ...]]:
-        """Resolve the name of a node or an actor, `localhost`, or an address."""
-        if family not in (socket.AF_UNSPEC, socket.AF_INET):
-            raise socket.gaierror(socket.EAI_FAMILY, "only IPv4 is simulated")
-        if host is None:
-            host = ANY if flags & socket.AI_PASSIVE else LOOPBACK
-        addresses = self.network.resolve(host.decode() if isinstance(host, bytes) else host)
-        kinds = [type] if type else [socket.SOCK_STREAM, socket.SOCK_DGRAM]
-        return [(socket.AF_INET, kind, proto, "", (each, int(port or 0))) for each in addresses for kind in kinds]
-
-    async def create_datagram_endpoint(
-        self, protocol_factory: Callable[[], Any], local_addr: Any = None, remote_addr: Any = None, **options: Any
-    ) -> tuple[DatagramSocket, Any]:
-        """Open a socket of UDP."""
-        self._check(options)
-        network = self.network
-        peer: Endpoint | None = None
-        host, port, *_ = local_addr or (ANY, 0)
-        if remote_addr is not None:
-            source, to = network.route(network.resolve(remote_addr[0])[0])
-            peer = to, int(remote_addr[1])
-            host = source if local_addr is None else host
-        own = network.bound(host, port, network.datagram_sockets.__contains__)
-        protocol = protocol_factory()
-        transport = DatagramSocket(self, network, own, peer, protocol)
-        self.call_soon(protocol.connection_made, transport)
-        await self._next_round()
-        return transport, protocol
-
-    async def create_server(
-        self, protocol_factory: Callable[[], Any], host: Any = None, port: Any = None, **options: Any
-    ) -> Server:
-        """Listen for connections of TCP. Several hosts count as all addresses of the actor."""
-        self._check(options)
-        host = host if isinstance(host, str) else None
-        sockets: Any = [
-            StreamServer(self, self.network, self.network.bound(host, port, self.network.servers.__contains__))
-        ]
-        server = Server(self, sockets, protocol_factory, None, options.get("backlog", 100), None)
-        if options.get("start_serving", True):
-            await server.start_serving()
-        return server
-
-    def _start_serving(
-        self, protocol_factory: Callable[[], Any], listener: StreamServer, _tls: None, server: Server, *_more: object
-    ) -> None:
-        """Take connections at a socket. asyncio's `Server` calls this method and the next."""
-        listener.serve(protocol_factory, server)
-
-    def _stop_serving(self, listener: StreamServer) -> None:
-        listener.close()
-
-    async def create_connection(
-        self, protocol_factory: Callable[[], Any], host: Any = None, port: Any = None, **options: Any
-    ) -> tuple[StreamSocket, Any]:
-        """Open a connection of TCP. The addresses of a name are tried in turn."""
-        self._check(options)
-        *earlier, last = self.network.resolve(host)
-        for address in (*earlier, last):
-            try:
-                stream = await self._connected(address, int(port), options.get("local_addr"))
-                break
-            except OSError:
-                if address == last:
-                    raise
-        try:
-            protocol = protocol_factory()
-            stream.attach(protocol)
-            await self._next_round()
-        except BaseException:
-            stream.abort()
-            raise
-        return stream, protocol
-
-    async def _connected(self, address: str, port: int, local: Endpoint | None) -> StreamSocket:
-        network = self.network
-        source, to = network.route(address)
-        actor = network.owner_of(to)
-        if actor in network.down:
-            refused = self.create_future()
-            timer = self.call_later(REFUSAL_S, refused.set_exception, os_error(errno.ECONNREFUSED, str((to, port))))
-            try:
-                await refused
-            finally:
-                timer.cancel()
-        own = network.bound(source, local[1] if local else 0, network.servers.__contains__)
-        number = network.new_connection()
-        stream = StreamSocket(self, network, actor, number, own, (to, port))
-        network.send(actor, Connect(connection=number + 1, source=text_of(own), to=text_of((to, port))))
-        try:
-            await stream.opened
-        except BaseException:
-            stream.abort()
-            raise
-        return stream
-
-    async def _next_round(self) -> None:
-        """Wait until the callbacks that are queued now have run."""
-        future = self.create_future()
-        self.call_soon(lambda: None if future.done() else future.set_result(None))
-        await future
-
-    def _check(self, options: dict[str, Any]) -> None:
-        if options.get("ssl"):
-            raise self.refusal("TLS")
-        if options.get("sock") is not None:
-            raise self.refusal("an object of socket.socket")
-        if options.get("family", 0) not in (socket.AF_UNSPEC, socket.AF_INET):
-            raise self.refusal("another family of addresses than IPv4")
 
 
 def _program_place(frames: Iterable[FrameType]) -> str:

@@ -1,26 +1,34 @@
 """The network as one actor sees it: its ports, and the way of its packets to other actors.
 
-Packets are messages, so the faults of a simulation reach them as they reach any message. A partition stalls a stream,
-and a lost message shows as a gap, which resets its connection. But zactor never doubles or reorders a message. So the
-sender does that to its datagrams, while its path has such a fault.
+Packets are messages, so the faults of a simulation reach them as they reach any message. A stream repeats what is lost.
+But zactor never doubles or reorders a message. So the sender does that to its datagrams, while its path has such a
+fault.
 """
 
 from __future__ import annotations
 
 import errno
-import os
 import random
 import socket
-from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+import zlib
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from zactor.asyncio_actor.addresses import ANY, LOOPBACK, Endpoint, address_of, endpoint_of, is_local, literal, named_by
-from zactor.asyncio_actor.packets import Accept, Connect, Datagram, Packet, Reset, Segment, Unreachable
+from zactor.asyncio_actor.addresses import (
+    ANY,
+    LOOPBACK,
+    Endpoint,
+    address_of,
+    endpoint_of,
+    is_local,
+    literal,
+    named_by,
+    os_error,
+)
+from zactor.asyncio_actor.packets import Accept, Connect, Datagram, Packet, Receipt, Reset, Segment, Unreachable
 
 if TYPE_CHECKING:
-    from zactor.asyncio_actor.datagrams import DatagramSocket
-    from zactor.asyncio_actor.servers import StreamServer
-    from zactor.asyncio_actor.streams import StreamSocket
+    from zactor.asyncio_actor.ports import Port
+    from zactor.asyncio_actor.streams import Stream
 
 FREE_PORTS = range(32768, 61000)
 """The ports that Linux chooses from."""
@@ -30,6 +38,22 @@ LATE_S = 0.2
 
 RETRY_S = 0.02
 """Packets of streams for which there was no room are tried again after this time."""
+
+
+CHECK_S = 0.25
+"""While an actor with open connections is silent, the network looks so often whether it has ended."""
+
+
+class PeerState(NamedTuple):
+    """What another actor's system would tell of it. `life` differs after each restart, and is 0 while it is down.
+
+    `blackouts` counts the power failures of its computer, and `cuts` the faults `cut` between both actors.
+    """
+
+    life: int
+    is_reachable: bool = True
+    blackouts: int = 0
+    cuts: int = 0
 
 
 class PathFaults(NamedTuple):
@@ -49,6 +73,9 @@ class Outside(Protocol):
     def watch(self, actor: str) -> None:
         """Have `Network.lose` called if an actor fails, or cannot be reached."""
 
+    def state_of(self, actor: str) -> PeerState:
+        """Return whether an actor runs, and can be reached."""
+
     def actors(self) -> list[str]:
         """Return the names of the topology's actors."""
 
@@ -63,23 +90,25 @@ class Outside(Protocol):
 
 
 class Network:
-    """The sockets of the actor `name`. `call_later` is that of its loop."""
+    """The sockets of the actor `name`. It uses the timers of its `loop`."""
 
-    def __init__(self, name: str, outside: Outside, rng: random.Random, call_later: Callable[..., object]) -> None:
+    def __init__(self, name: str, outside: Outside, rng: random.Random, loop: Any) -> None:
         self.name = name
         self.address = address_of(name)
         self.outside = outside
         self.rng = rng
-        self.datagram_sockets: dict[int, DatagramSocket] = {}  # by port
-        self.servers: dict[int, StreamServer] = {}  # by port
-        self.streams: dict[tuple[str, int], StreamSocket] = {}  # by the other actor, and the number of this end
-        self.unsent: dict[StreamSocket, None] = {}  # the streams that have something for `flush`
+        self.call_later = loop.call_later
+        self._loop = loop
+        self._ports: dict[tuple[int, int], list[Port]] = {}  # by their kind and number
+        self.streams: dict[tuple[str, int], Stream] = {}  # by the other actor, and the number of this end
+        self._unsent: dict[Stream, None] = {}  # the streams that have something for `flush`
+        self._checked: set[str] = set()  # the actors for which a check is planned
         self.down: set[str] = set()
         self._backlogs: dict[str, list[Packet]] = {}  # by actor; the windows of the streams bound each
-        self._call_later = call_later
         self._owners = {self.address: name}
         self._last_port = rng.randrange(len(FREE_PORTS))
         self._last_connection = 2 * rng.getrandbits(20)  # so that a restart begins elsewhere
+        self.life = self._last_connection + 1
 
     # --- names and ports
     def resolve(self, host: str | None) -> list[str]:
@@ -103,26 +132,53 @@ class Network:
             self._owners[address] = found[0]
         return self._owners[address]
 
-    def bound(self, host: str | None, port: int | str | None, taken: Callable[[int], bool]) -> Endpoint:
-        """Return the endpoint for a new socket, with a free port for the port 0. Raises OSError."""
-        own = [each for each in self.resolve(host) if is_local(each) or each == self.address]
-        if not own:
-            raise os_error(errno.EADDRNOTAVAIL, f"{self.name} has the address {self.address}, and not {host}")
-        if number := int(port or 0):
-            if taken(number):
-                raise os_error(errno.EADDRINUSE, f"the port {number} of {self.name} is taken")
-            return own[0], number
+    def bind(self, port: Port, own: Endpoint) -> None:
+        """Give a socket an endpoint, with a free port for the port 0. Raises OSError."""
+        address, number = own
+        if not is_local(address) and address != self.address:
+            raise os_error(errno.EADDRNOTAVAIL, f"{self.name} has the address {self.address}, and not {address}")
+        number = number or self._free_number(port.kind)
+        others = self._ports.setdefault((port.kind, number), [])
+        if any(each.excludes(port, address) for each in others):
+            raise os_error(errno.EADDRINUSE, f"the port {number} of {self.name} is taken")
+        port.own = address, number
+        if port not in others:
+            others.append(port)
+
+    def _free_number(self, kind: int) -> int:
         for _ in FREE_PORTS:
             self._last_port = (self._last_port + 1) % len(FREE_PORTS)
-            if not taken(FREE_PORTS[self._last_port]):
-                return own[0], FREE_PORTS[self._last_port]
+            if (kind, FREE_PORTS[self._last_port]) not in self._ports:
+                return FREE_PORTS[self._last_port]
         raise os_error(errno.EADDRINUSE, f"all ports of {self.name} are taken")
 
-    def route(self, address: str) -> tuple[str, str]:
-        """Return the source and the destination that a packet for an address has."""
-        if is_local(address):
-            return LOOPBACK, LOOPBACK if address == ANY else address
-        return self.address, address
+    def unbind(self, port: Port) -> None:
+        """Free the endpoint of a socket."""
+        key = port.kind, port.own[1]
+        if others := [each for each in self._ports.pop(key, ()) if each is not port]:
+            self._ports[key] = others
+
+    def _taker(self, kind: int, to: str, source: str) -> Port | None:
+        """Return the socket for a packet: the one that fits best, and among equal ones the same for each source."""
+        address, number = endpoint_of(to)
+        ranks = {
+            each: (each.peer is not None, each.own[0] != ANY)
+            for each in self._ports.get((kind, number), ())
+            if each.own[0] in (ANY, address) and each.peer in (None, endpoint_of(source))
+            if kind == socket.SOCK_DGRAM or each.backlog is not None
+        }
+        best = [each for each, rank in ranks.items() if rank == max(ranks.values())]
+        if len(best) > 1 and best[-1].option("SO_REUSEPORT"):
+            return best[zlib.crc32(source.encode()) % len(best)]
+        return best[-1] if best else None
+
+    def route(self, own: str, address: str) -> tuple[str, str]:
+        """Return the source and the destination of a packet from a socket at `own`. Raises OSError."""
+        if own == ANY:
+            own = LOOPBACK if is_local(address) else self.address
+        if is_local(own) and not is_local(address) and address != self.address:
+            raise os_error(errno.EINVAL, f"a socket at {own} cannot reach {address}")
+        return own, LOOPBACK if address == ANY else address
 
     def new_connection(self) -> int:
         """Return the number for this actor's end of a connection that it opens."""
@@ -136,7 +192,7 @@ class Network:
             self._backlogs[actor].append(packet)
         elif not self.outside.send(actor, packet):
             self._backlogs[actor] = [packet]
-            self._call_later(RETRY_S, self._send_backlog, actor)
+            self.call_later(RETRY_S, self._send_backlog, actor)
 
     def _send_backlog(self, actor: str) -> None:
         for packet in self._backlogs.pop(actor):
@@ -158,50 +214,63 @@ class Network:
             self.outside.send(actor, datagram)
 
     def _send_late(self, actor: str, datagram: Datagram) -> None:
-        self._call_later(self.rng.uniform(0, 2 * LATE_S), self.outside.send, actor, datagram)
+        self.call_later(self.rng.uniform(0, 2 * LATE_S), self.outside.send, actor, datagram)
 
     def _happens(self, percent: int) -> bool:
         return percent > 0 and self.rng.randrange(100) < percent
 
+    def plan_flush(self, stream: Stream) -> None:
+        """Have a stream send when the loop next rests. So several writes may arrive as one."""
+        self._unsent[stream] = None
+        self._loop.check_caller()
+
     def flush(self) -> None:
-        """Send what the streams have got since the loop last rested. So several writes may arrive as one."""
-        streams = self.unsent
-        self.unsent = {}
+        """Send what the streams have got since the loop last rested."""
+        streams = self._unsent
+        self._unsent = {}
         for stream in streams:
-            stream.context.run(stream.flush)
+            stream.flush()
 
     # --- receiving
     def take(self, sender: str, packet: Packet) -> None:
         """Give a packet to its socket, or refuse it."""
         self._owners[address_of(sender)] = sender  # a client of the trial is known only by its packets
         if isinstance(packet, Datagram):
-            address, port = endpoint_of(packet.to)
-            if (taker := self.datagram_sockets.get(port)) is not None and taker.accepts(address):
-                taker.context.run(taker.take, packet)
+            if (taker := self._taker(socket.SOCK_DGRAM, packet.to, packet.source)) is not None:
+                taker.take_datagram(packet)
             elif packet.wants_refusal:
                 self.outside.send(sender, Unreachable(source=packet.source))
         elif isinstance(packet, Unreachable):
-            if (source := self.datagram_sockets.get(endpoint_of(packet.source)[1])) is not None:
-                source.context.run(source.take_refusal)
-        elif isinstance(packet, Connect):
-            address, port = endpoint_of(packet.to)
-            if (server := self.servers.get(port)) is not None and server.accepts(address):
-                server.take(sender, packet)
-            else:
-                self.send(sender, Reset(connection=packet.connection ^ 1))
+            for port in self._ports.get((socket.SOCK_DGRAM, endpoint_of(packet.source)[1]), ()):
+                if port.peer is not None:
+                    port.error = errno.ECONNREFUSED
         elif (stream := self.streams.get((sender, packet.connection))) is not None:
-            stream.context.run(stream.take, packet)
-        elif isinstance(packet, Accept | Segment):
+            stream.take(packet)
+        elif isinstance(packet, Connect) and (taker := self._taker(socket.SOCK_STREAM, packet.to, packet.source)):
+            taker.take_connection(sender, packet)
+        elif isinstance(packet, Connect | Accept | Segment) or (isinstance(packet, Receipt) and packet.is_question):
             self.send(sender, Reset(connection=packet.connection ^ 1))
 
     def lose(self, actor: str) -> None:
-        """Reset the connections with an actor that has failed, or that cannot be reached."""
+        """Note that an actor has ended, or is only silent."""
         self.down.add(actor)
-        for (peer, _), stream in list(self.streams.items()):
-            if peer == actor:
-                stream.context.run(stream.break_off)
+        self.check_peer(actor)
 
+    def regain(self, actor: str) -> None:
+        """Note that an actor answers again, or a successor of it."""
+        self.down.discard(actor)
+        self.check_peer(actor)
 
-def os_error(number: int, detail: str = "") -> OSError:
-    """Return the error that the system has for a number, such as `ConnectionResetError`."""
-    return OSError(number, ": ".join(filter(None, (os.strerror(number), detail))))
+    def check_peer(self, actor: str) -> None:
+        """Let the connections with an actor see whether it has ended. No further notice comes while it is down."""
+        if streams := [each for each in self.streams.values() if each.peer == actor]:
+            state = self.outside.state_of(actor)
+            for stream in streams:
+                stream.notice(state)
+            if actor in self.down and actor not in self._checked:
+                self._checked.add(actor)
+                self.call_later(CHECK_S, self._check_again, actor)
+
+    def _check_again(self, actor: str) -> None:
+        self._checked.remove(actor)
+        self.check_peer(actor)

@@ -78,6 +78,16 @@ class Window(_Brief, Message[None]):
     offset: int
 
 
+class Receipt(_Brief, Message[None]):
+    """Says how much of a stream has come, and was read. `sent` is how much the end that asks had sent by then."""
+
+    connection: int
+    sent: int
+    received: int
+    read: int
+    is_question: bool
+
+
 class Reset(_Brief, Message[None]):
     """Ends a connection at once, or refuses it."""
 
@@ -88,5 +98,5 @@ class Wake(Message[None]):
     """The timer by which an actor lets its loop go on."""
 
 
-StreamPacket: TypeAlias = Accept | Segment | Finish | Window | Reset
+StreamPacket: TypeAlias = Accept | Segment | Finish | Window | Receipt | Reset
 Packet: TypeAlias = Datagram | Unreachable | Connect | StreamPacket

@@ -1,310 +1,274 @@
-"""One end of a connection of TCP, as a transport of asyncio. Programs see the same as with a real one.
+"""One end of a connection of TCP, as the system keeps it.
 
 A writer may be `WINDOW_BYTES` ahead of what the other program has read. That stands for the buffers of both systems.
-Further bytes wait in the transport's own buffer, whose high-water mark makes `drain` wait.
-
 As on Linux, a program learns of a reset only when it reads or writes, and first gets the bytes that came before.
+
+zactor may lose messages, but keeps their order. So an end that lacks a `Receipt` asks for one, and repeats what had
+not arrived before its question. The end of a stream counts as one byte.
 """
 
 from __future__ import annotations
 
-import asyncio
 import errno
-import gc
-import socket
 from collections import deque
-from collections.abc import Callable
-from contextvars import copy_context
-from typing import Any
+from typing import TYPE_CHECKING
 
-from zactor.asyncio_actor.addresses import Endpoint, SocketFacts
-from zactor.asyncio_actor.network import Network, os_error
-from zactor.asyncio_actor.packets import Accept, Finish, Reset, Segment, StreamPacket, Window
+from zactor.asyncio_actor.addresses import Endpoint, os_error, text_of
+from zactor.asyncio_actor.packets import Accept, Connect, Finish, Receipt, Reset, Segment, StreamPacket, Window
+
+if TYPE_CHECKING:
+    from zactor.asyncio_actor.network import Network, PeerState
 
 WINDOW_BYTES = 256 << 10
 SEGMENT_BYTES_MAX = 64 << 10
-HIGH_WATER_BYTES = 64 << 10
-"""The default of asyncio."""
 
 CUT_PERCENT = 25
 """So many segments are cut at a drawn place, since TCP keeps no borders between writes."""
 
-collecting: list[object] = []
-"""Has an element while the garbage collector runs, which it does at other moments in each replay."""
+ASK_S = 0.5
+"""An end waits so long before it asks for a receipt, and twice as long after each question without an answer."""
+
+ASK_S_MAX = 4.0
+
+REFUSAL_S = 0.001
+"""How long it takes to learn that a process has ended. Without any time, a loop of attempts would spin."""
 
 
-def _note_collection(phase: str, _facts: object) -> None:
-    collecting[:] = [phase] if phase == "start" else []
+class Stream:
+    """The end `number` of a connection with the actor `peer`. The end with the even number opens it."""
 
-
-gc.callbacks.append(_note_collection)
-
-
-class StreamSocket(asyncio.Transport):
-    """The end `number` of a connection with the actor `peer`. `opened` has the outcome of opening it."""
-
-    def __init__(self, loop: Any, network: Network, peer: str, number: int, own: Endpoint, other: Endpoint) -> None:
-        super().__init__(SocketFacts(socket.SOCK_STREAM, own, other).extra())
-        self._loop = loop
+    def __init__(self, network: Network, peer: str, number: int, own: Endpoint, other: Endpoint) -> None:
         self._network = network
-        self._peer = peer
-        self._number = number
-        self._protocol: Any = None
-        self.context = copy_context()  # of the code that has last begun to read; the network calls the protocol in it
-        self.opened: asyncio.Future[None] = loop.create_future()
-        self.on_lost: Callable[[], None] = lambda: None
-        self._is_closing = False
-        self._is_lost = False
-        self._reset: OSError | None = None  # the error for the next read or write
+        self.peer = peer
+        self.number = number
+        self.own = own
+        self.other = other
+        self.is_open = False
+        self.is_reset = False
+        self.error = 0  # for the next read or write
+        self.keepalive_s: int | None = None
+        self._is_closed = False
+        self._peer_state = network.outside.state_of(peer)  # when the connection was opened
+        self._has_peer_ended = False
+        self._is_timer_set = False
+        self._ask_s = ASK_S
 
         self._outgoing = bytearray()
         self._names: deque[tuple[int, str]] = deque()  # the offset at which each write ends, and its name
+        self._named = 0
         self._sent = 0
-        self._granted = WINDOW_BYTES  # the offset up to which bytes may be sent
+        self._unconfirmed: deque[Segment | Finish] = deque()
+        self._read_by_peer = 0
         self._has_written_eof = False
         self._has_sent_eof = False
-        self._low = HIGH_WATER_BYTES // 4
-        self._high = HIGH_WATER_BYTES
-        self._is_writer_paused = False
 
         self._incoming = bytearray()
         self._received = 0
         self._reported = 0  # the offset of the last `Window`
         self._has_eof = False
-        self._has_given_eof = False
-        self._is_paused = False
+        self._is_reading_shut = False
         network.streams[peer, number] = self
         network.outside.watch(peer)
 
-    def __hash__(self) -> int:
-        return self._number  # a set of transports has the same order in each run
-
-    # --- for the loop and the network
-    def attach(self, protocol: Any) -> None:
-        """Give an open connection its protocol, which then gets whatever has come."""
-        self._protocol = protocol
-        self.context = copy_context()
-        self._loop.call_soon(protocol.connection_made, self)
-        self._loop.call_soon(self._deliver, context=self.context)
-
-    def take(self, packet: StreamPacket) -> None:
+    # --- for the network
+    def take(self, packet: Connect | StreamPacket) -> None:
         """Handle a packet of the other end."""
-        if self._reset is not None:
-            return
         if isinstance(packet, Reset):
             self._take_reset()
-        elif isinstance(packet, Accept):
-            if not self.opened.done():
-                self.opened.set_result(None)
+            return
+        if not self.is_open:  # any packet stands for an `Accept` that was lost
+            self.is_open = True
+            self._peer_state = self._network.outside.state_of(self.peer)
+        if isinstance(packet, Connect):
+            self._send(Accept(connection=self.number ^ 1))
         elif isinstance(packet, Window):
-            self._granted = packet.offset + WINDOW_BYTES
-            self._network.unsent[self] = None
-        elif packet.offset != self._received or not self.opened.done():  # a packet before it was lost
+            self._read_by_peer = packet.offset
+        elif isinstance(packet, Receipt):
+            self._take_receipt(packet)
+        elif isinstance(packet, Accept) or packet.offset != self._received:  # a copy, or one after a gap
+            return
+        elif isinstance(packet, Finish):
+            self._has_eof = True
+        elif self._is_closed:
             self.break_off()
         else:
-            self._has_eof = isinstance(packet, Finish)
-            if isinstance(packet, Segment):
-                self._incoming += packet.data
-                self._received += len(packet.data)
-            self._deliver()
+            self._incoming += packet.data
+            self._received += len(packet.data)
+
+    def _take_receipt(self, receipt: Receipt) -> None:
+        self._ask_s = ASK_S
+        self._read_by_peer = receipt.read
+        while self._unconfirmed and self._unconfirmed[0].offset < receipt.received:
+            self._unconfirmed.popleft()
+        if receipt.is_question:
+            self._send_receipt(receipt.sent, is_question=False)
+        elif receipt.received < receipt.sent:
+            for packet in self._unconfirmed:
+                self._send(packet)
+        elif self._is_closed and not self._unconfirmed:
+            self._forget()
+
+    def _send_receipt(self, sent: int, *, is_question: bool) -> None:
+        received = self._received + self._has_eof
+        read = self._received - len(self._incoming)
+        self._send(
+            Receipt(connection=self.number ^ 1, sent=sent, received=received, read=read, is_question=is_question)
+        )
+
+    def ask(self) -> None:
+        """Ask the other end to open the connection, or for a receipt."""
+        if self.is_reset:
+            return
+        if self.is_open:
+            self._send_receipt(self._sent + self._has_sent_eof, is_question=True)
+        else:
+            self._send(Connect(connection=self.number ^ 1, source=text_of(self.own), to=text_of(self.other)))
+        self._plan_question()
+
+    def _plan_question(self) -> None:
+        if not self._is_timer_set:
+            self._is_timer_set = True
+            self._network.call_later(self._ask_s, self._ask_again)
+
+    def _ask_again(self) -> None:
+        self._is_timer_set = False
+        if not self._has_peer_ended and (self._unconfirmed or not self.is_open or not self._room()):
+            self._ask_s = min(2 * self._ask_s, ASK_S_MAX)
+            self.ask()
+
+    def notice(self, now: PeerState) -> None:
+        """End the connection if a packet of the other system would end it by now."""
+        before = self._peer_state
+        if not now.is_reachable or self._has_peer_ended:
+            return
+        if not self.is_open:
+            if not now.life:
+                self._take_reset()
+        elif now.blackouts != before.blackouts:  # its system has said nothing, and resets what comes after its start
+            if not now.life:
+                return
+            self._peer_state = now
+            if self.keepalive_s is not None:
+                self._network.call_later(self.keepalive_s, self.ask)
+        elif now.life != before.life:
+            # Linux resets if the process had bytes to read, and else ends the stream. Nobody here knows which it was.
+            if self._is_closed or (self._sent > self._read_by_peer and self._network.rng.randrange(2)):
+                self._take_reset()
+            else:
+                self._has_peer_ended = self._has_eof = True
+                self._read_by_peer = self._sent
+        elif now.cuts != before.cuts:
+            self.break_off()
 
     def break_off(self) -> None:
-        """End the connection as a reset does, at both of its ends."""
-        if self._reset is None:
-            self._send(Reset(connection=self._number ^ 1))
+        """Reset both ends of the connection."""
+        if not self.is_reset:
+            self._send(Reset(connection=self.number ^ 1))
             self._take_reset()
 
     def _take_reset(self) -> None:
-        self._reset = os_error(errno.EPIPE if self._has_eof else errno.ECONNRESET)
-        self._deliver()
-        if self.get_write_buffer_size() or not self.opened.done():
-            self._lose(self._reset)
+        self.error = errno.EPIPE if self._has_eof else errno.ECONNRESET if self.is_open else errno.ECONNREFUSED
+        self._forget()
+
+    def _forget(self) -> None:
+        self.is_reset = True
+        self._network.streams.pop((self.peer, self.number), None)
 
     def flush(self) -> None:
-        """Send as much as the window allows. After the last byte, send the end of the stream if it has one."""
-        if self._is_lost or self._reset is not None:
+        """Send the bytes that were written, and then the end of the stream if it has one."""
+        if self.is_reset:
             return
-        self._send_segments()
-        if self._is_writer_paused and self.get_write_buffer_size() <= self._low:
-            self._is_writer_paused = False
-            self._loop.call_soon(self._protocol.resume_writing)
-        if self._is_closing and not self._outgoing:
-            self._lose(None)
-        elif self._has_written_eof and not self._outgoing:
-            self._send_eof()
-
-    def _send_segments(self) -> None:
-        while size := min(len(self._outgoing), self._granted - self._sent, SEGMENT_BYTES_MAX):
+        if self._has_peer_ended:
+            if self._outgoing or self._is_closed:
+                self._network.call_later(REFUSAL_S, self._take_reset)
+            return
+        while size := min(len(self._outgoing), SEGMENT_BYTES_MAX):
             if size > 1 and self._network.rng.randrange(100) < CUT_PERCENT:
                 size = self._network.rng.randrange(1, size)
             self._send_segment(size)
-
-    def _send_eof(self) -> None:
-        if not self._has_sent_eof:
+        if self._has_written_eof and not self._has_sent_eof:
             self._has_sent_eof = True
-            self._send(Finish(connection=self._number ^ 1, offset=self._sent))
+            self._send_surely(Finish(connection=self.number ^ 1, offset=self._sent))
 
     def _send_segment(self, size: int) -> None:
         _, name = self._names[0]
         data = bytes(self._outgoing[:size])
-        self._send(Segment(name=name, connection=self._number ^ 1, offset=self._sent, data=data))
+        self._send_surely(Segment(name=name, connection=self.number ^ 1, offset=self._sent, data=data))
         del self._outgoing[:size]
         self._sent += size
         while self._names and self._names[0][0] <= self._sent:
             self._names.popleft()
 
-    def _send(self, packet: StreamPacket) -> None:
-        self._network.send(self._peer, packet)
+    def _send_surely(self, packet: Segment | Finish) -> None:
+        self._unconfirmed.append(packet)
+        self._send(packet)
+        self._plan_question()
 
-    def _deliver(self) -> None:
-        if self._protocol is None or self._has_given_eof or not self.is_reading():
-            return
-        try:
-            if self._incoming:
-                self._give_data()
-            elif self._has_eof:
-                self._has_given_eof = True
-                if not self._protocol.eof_received():
-                    self.close()
-            elif self._reset is not None:
-                self._lose(self._reset)
-        except Exception as error:  # asyncio ends the connection, and reports all errors but those of the system
-            if not isinstance(error, OSError):
-                facts = {"exception": error, "transport": self, "protocol": self._protocol}
-                self._loop.call_exception_handler({"message": "Fatal error: a call of the protocol failed.", **facts})
-            self._lose(error)
-            return
-        if self._incoming or self._has_eof or self._reset is not None:
-            self._loop.call_soon(self._deliver, context=self.context)
+    def _send(self, packet: Connect | StreamPacket) -> None:
+        self._network.send(self.peer, packet)
+
+    def _room(self) -> int:
+        return self._read_by_peer + WINDOW_BYTES - self._sent - len(self._outgoing)
+
+    # --- for the socket
+    def is_readable(self) -> bool:
+        """Return whether `read` would not have to wait."""
+        return bool(self._incoming) or self._has_eof or self.is_reset or self._is_reading_shut
+
+    def is_writable(self) -> bool:
+        """Return whether `write` would not have to wait."""
+        return self.is_reset or self._has_written_eof or (self.is_open and self._room() > 0)
+
+    def name_write(self, data: bytes) -> None:
+        """Name the bytes that follow those named so far. A transport does that before it buffers them."""
+        self._named += len(data)
+        self._names.append((self._named, self._network.outside.name_of(data)))
+
+    def write(self, data: bytes) -> int:
+        """Take as many bytes as the window allows. They leave when the loop next rests."""
+        if self.is_reset or self._has_written_eof:
+            raise os_error(self.take_error() or errno.EPIPE)
+        if data and self._named <= self._sent + len(self._outgoing):
+            self.name_write(data)
+        taken = data[: self._room()]
+        self._outgoing += taken
+        self._network.plan_flush(self)
+        return len(taken)
+
+    def read(self, size: int, *, peeks: bool) -> bytes:
+        """Return some of the bytes that have come."""
+        if self.error and not (self._incoming or self._has_eof):
+            raise os_error(self.take_error())
+        data = bytes(self._incoming[:size])
+        if not peeks:
+            del self._incoming[:size]
         read = self._received - len(self._incoming)
-        if read - self._reported >= WINDOW_BYTES // 2 and not self._is_lost:
+        if read - self._reported >= WINDOW_BYTES // 2 and not self.is_reset:
             self._reported = read
-            self._send(Window(connection=self._number ^ 1, offset=read))
+            self._send(Window(connection=self.number ^ 1, offset=read))
+        return data
 
-    def _give_data(self) -> None:
-        if not isinstance(self._protocol, asyncio.BufferedProtocol):
-            data = bytes(self._incoming)
-            self._incoming.clear()
-            self._protocol.data_received(data)
-            return
-        with memoryview(self._protocol.get_buffer(-1)) as room:
-            size = min(len(room), len(self._incoming))
-            if not size:
-                raise RuntimeError("get_buffer() returned an empty buffer")
-            room[:size] = self._incoming[:size]
-        del self._incoming[:size]
-        self._protocol.buffer_updated(size)
+    def take_error(self) -> int:
+        """Return the number of the pending error or 0, and forget it."""
+        error = self.error
+        self.error = 0
+        return error
 
-    def _lose(self, error: Exception | None) -> None:
-        """Close the socket. The system still sends the bytes that it has taken, and resets if some were not read."""
-        if self._is_lost:
-            return
-        if self._reset is None:
-            self._send_segments()
-            if self._incoming:
-                self._send(Reset(connection=self._number ^ 1))
-            else:
-                self._send_eof()
-        self._is_lost = True
-        self._is_closing = True
-        self._outgoing.clear()
-        del self._network.streams[self._peer, self._number]
-        if self._protocol is not None:
-            self._loop.call_soon(self._protocol.connection_lost, error)
-            self._loop.call_soon(self.on_lost)
-        elif not self.opened.done():
-            self.opened.set_exception(os_error(errno.ECONNREFUSED, str(self.get_extra_info("peername"))))
+    def shut(self, *, reading: bool, writing: bool) -> None:
+        """End one direction, or both."""
+        self._is_reading_shut |= reading
+        self._has_written_eof |= writing
+        self._network.plan_flush(self)
 
-    # --- for the program: writing
-    def write(self, data: Any) -> None:
-        """Add bytes to the stream. They leave when the loop next rests."""
-        content = bytes(memoryview(data))
-        if self._has_written_eof:
-            raise RuntimeError("Cannot call write() after write_eof()")
-        if not content or self._is_lost:
-            return
-        if self._reset is not None:
-            self._lose(self._reset)
-            return
-        self._outgoing += content
-        self._names.append((self._sent + len(self._outgoing), self._network.outside.name_of(content)))
-        self._plan_flush()
-        if not self._is_writer_paused and self.get_write_buffer_size() > self._high:
-            self._is_writer_paused = True
-            self._protocol.pause_writing()
-
-    def write_eof(self) -> None:
-        """End this direction of the connection, after the bytes that were written."""
-        if self._is_closing or self._has_written_eof:
-            return
-        self._has_written_eof = True
-        if self._reset is not None:
-            raise os_error(errno.ENOTCONN)
-        self._plan_flush()
-
-    def can_write_eof(self) -> bool:
-        """Return True."""
-        return True
-
-    def _plan_flush(self) -> None:
-        self._network.unsent[self] = None
-        self._loop.check_caller()
-
-    def get_write_buffer_size(self) -> int:
-        """Return how many bytes do not fit into the window."""
-        return max(0, self._sent + len(self._outgoing) - self._granted)
-
-    def get_write_buffer_limits(self) -> tuple[int, int]:
-        """Return the low-water mark and the high-water mark."""
-        return self._low, self._high
-
-    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """Set the marks, with the defaults of asyncio."""
-        if high is None:
-            high = HIGH_WATER_BYTES if low is None else 4 * low
-        if low is None:
-            low = high // 4
-        if not high >= low >= 0:
-            raise ValueError(f"high ({high!r}) must be >= low ({low!r}) must be >= 0")
-        self._low = low
-        self._high = high
-
-    # --- for the program: reading and closing
-    def is_reading(self) -> bool:
-        """Return whether the protocol gets data."""
-        return not (self._is_paused or self._is_closing)
-
-    def pause_reading(self) -> None:
-        """Give the protocol no data for now. The other end's writer waits when the window is full."""
-        self._is_paused = True
-
-    def resume_reading(self) -> None:
-        """Undo `pause_reading`."""
-        if self._is_paused:
-            self._is_paused = False
-            self.context = copy_context()
-            self._loop.call_soon(self._deliver, context=self.context)
-
-    def close(self) -> None:
-        """Send the bytes that were written, and then close."""
-        if collecting:  # for a lost `StreamWriter`
-            return
-        self._is_closing = True
-        if not self.get_write_buffer_size():
-            self._lose(None)
-
-    def abort(self) -> None:
-        """Close at once, and drop the bytes that do not fit into the window."""
-        self._lose(None)
-
-    def is_closing(self) -> bool:
-        """Return whether the transport is closing or closed."""
-        return self._is_closing
-
-    def get_protocol(self) -> Any:
-        """Return the protocol."""
-        return self._protocol
-
-    def set_protocol(self, protocol: Any) -> None:
-        """Give all further events to another protocol."""
-        self._protocol = protocol
+    def close(self, *, resets: bool) -> None:
+        """Give the connection up. The system still sends the bytes that it has taken, and resets if some are unread."""
+        self._is_closed = True
+        resets = resets or bool(self._incoming) or not self.is_open
+        self._has_written_eof |= not resets
+        self.flush()
+        if resets:
+            self.break_off()
+        elif not self.is_reset:
+            self._plan_question()
+            if not self._unconfirmed:
+                self._forget()

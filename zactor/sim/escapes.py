@@ -156,6 +156,7 @@ class Program(Protocol):
     base: FrameType | None
     host_name: str
     signal_handlers: dict[int, Any]
+    loop: object
 
     def sample(self, interrupted: FrameType) -> None:
         """Raise if the program spins."""

@@ -351,6 +351,7 @@ class Nemesis:
             self._launcher.kill(world, f"nemesis: {fault.do}", starts_at_once=fault.at_once)
         self._sim.acted[fault.do] += 1
         if fault.do != "kill":
+            self._sim.blackouts.update(world.process for world in worlds)
             for machine in dict.fromkeys(self._sim.machines[world.process] for world in worlds):
                 machine.lose_power()
 
@@ -376,6 +377,7 @@ class Nemesis:
         if fault.do == "cut":
             pairs = [pair for pair in pairs if network.cut(*pair)]
             self._sim.acted["cut"] += len(pairs)
+            self._sim.cuts.update(pairs)
             return pairs
         if fault.do == "narrow":
             self._narrow(fault, pairs)

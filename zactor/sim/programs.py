@@ -45,6 +45,7 @@ class ProgramGuard:
         self.host_name = host_name
         self.signal_handlers: dict[int, object] = {}
         self.base: FrameType | None = None
+        self.loop: object = None
         self._on_spin = on_spin
         self._has_timer = False
         self._lines: dict[FrameType, list[int]] = {}  # of the frames that were in each sample since their first one

@@ -104,6 +104,8 @@ class Simulation(Heap):
         self.peer_timeout_ns = peer_timeout_ns
         self.trace = Trace()
         self.acted: Counter[str] = Counter()
+        self.blackouts: Counter[str] = Counter()  # by process
+        self.cuts: Counter[tuple[str, str]] = Counter()  # the faults `cut`, by path
         self.processes: dict[str, ProcessWorld] = {}
         self.machines: dict[str, Machine] = {}
         self.clocks: dict[str, SimClock] = {}

@@ -1,0 +1,156 @@
+"""The functions of `socket` and `select` for a program: new sockets, the look-up of names, and polls.
+
+`install` replaces them for good, but each other caller than a program gets the real function. A name that was imported
+before, as by `from socket import gethostbyname`, stays real, and so is an escape.
+"""
+
+from __future__ import annotations
+
+import functools
+import ipaddress
+import select
+import socket
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any
+
+from zactor.asyncio_actor.addresses import ANY, LOOPBACK, is_local, literal
+from zactor.asyncio_actor.sockets import blank_socket
+from zactor.sim.escapes import frames_of_program, programs
+
+_PROTOCOLS = {socket.SOCK_STREAM: socket.IPPROTO_TCP, socket.SOCK_DGRAM: socket.IPPROTO_UDP, socket.SOCK_RAW: 0}
+
+
+def getaddrinfo(
+    loop: Any,
+    host: Any,
+    port: Any,
+    family: int = 0,
+    type: int = 0,  # noqa: A002 - Python has this name
+    proto: int = 0,
+    flags: int = 0,
+) -> list[tuple[Any, ...]]:
+    """Return the addresses of a host, and the port of a service. Each name has only addresses of IPv4."""
+    host, port = (each.decode() if isinstance(each, bytes) else each for each in (host, port))
+    if host is None:
+        host = ANY if flags & socket.AI_PASSIVE else LOOPBACK
+    if not str(port or 0).isdigit():
+        try:
+            port = socket.getservbyname(port)
+        except OSError:
+            raise socket.gaierror(socket.EAI_SERVICE, "Servname not supported for ai_socktype") from None
+    found_family = socket.AF_INET
+    try:
+        if ipaddress.ip_address(host).version == 6:
+            found_family = socket.AF_INET6
+        found = [(host, int(port or 0), *((0, 0) if found_family == socket.AF_INET6 else ()))]
+    except ValueError:
+        if flags & socket.AI_NUMERICHOST or not host:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known") from None
+        found = [(each, int(port or 0)) for each in loop.network.resolve(host)]
+    if family not in (socket.AF_UNSPEC, found_family):
+        raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {host} has no address of this family")
+    name = host if flags & socket.AI_CANONNAME else ""
+    kinds = [each for each in _PROTOCOLS.items() if type in (0, each[0]) and proto in (0, each[1])]
+    return [(found_family, *kind, name, address) for address in found for kind in kinds]
+
+
+def getnameinfo(loop: Any, address: Any, flags: int) -> tuple[str, str]:
+    """Return the names of an address and a port, or their numbers."""
+    host, service = address[0], str(address[1])
+    if not flags & socket.NI_NUMERICHOST:
+        try:
+            host = _gethostbyaddr(loop, host)[0]
+        except socket.herror:
+            if flags & socket.NI_NAMEREQD:
+                raise socket.gaierror(socket.EAI_NONAME, "Name or service not known") from None
+    if not flags & socket.NI_NUMERICSERV:
+        with suppress(OSError):
+            service = socket.getservbyport(address[1], "udp" if flags & socket.NI_DGRAM else "tcp")
+    return host, service
+
+
+def _gethostbyaddr(loop: Any, host: str) -> tuple[str, list[str], list[str]]:
+    address = literal(host) or loop.network.resolve(host)[0]
+    try:
+        return "localhost" if is_local(address) else loop.network.owner_of(address), [], [address]
+    except OSError:
+        raise socket.herror(1, "Unknown host") from None
+
+
+def _refuse_pair(loop: Any, *_values: object, **_named: object) -> None:
+    raise loop.refusal("a socket of Unix")
+
+
+def number_of(file: Any) -> int:
+    """Return the descriptor of a socket, which may be given as a number."""
+    return file if isinstance(file, int) else int(file.fileno())
+
+
+def _select(loop: Any, readers: Iterable[Any], writers: Iterable[Any], _: object, timeout: Any = None) -> Any:
+    """Return the sockets that are ready now. To wait for one is an escape."""
+
+    def port_of(file: Any) -> Any:
+        if number_of(file) not in loop.descriptors:
+            raise loop.refusal("a socket or a pipe of the real system")
+        return loop.descriptors[number_of(file)]
+
+    readable = [each for each in readers if port_of(each).is_readable()]
+    writable = [each for each in writers if port_of(each).is_writable()]
+    if timeout != 0 and not (readable or writable):
+        raise loop.refusal("a poll that blocks")
+    return readable, writable, []
+
+
+class _Poll:
+    """Stands for the object of `select.poll`."""
+
+    def __init__(self, loop: Any) -> None:
+        self._loop = loop
+        self._masks: dict[int, int] = {}
+
+    def register(self, file: Any, mask: int = select.POLLIN | select.POLLOUT) -> None:
+        self._masks[number_of(file)] = mask
+
+    modify = register
+
+    def unregister(self, file: Any) -> None:
+        del self._masks[number_of(file)]
+
+    def poll(self, timeout: float | None = None) -> list[tuple[int, int]]:
+        events = select.POLLIN, select.POLLOUT
+        readers, writers = ([each for each, mask in self._masks.items() if mask & event] for event in events)
+        readable, writable, _ = _select(self._loop, readers, writers, (), timeout)
+        masks = {each: select.POLLIN * (each in readable) | select.POLLOUT * (each in writable) for each in self._masks}
+        return [(each, mask) for each, mask in masks.items() if mask]
+
+
+_SIMULATED: list[tuple[Any, str, Callable[..., Any]]] = [
+    (socket.socket, "__new__", lambda loop, *_values, **_named: blank_socket(loop)),
+    (sys.modules["_socket"], "getaddrinfo", getaddrinfo),  # `socket.getaddrinfo` calls it, under any imported name
+    (socket, "getnameinfo", getnameinfo),
+    (socket, "gethostbyaddr", _gethostbyaddr),
+    (socket, "gethostbyname", lambda loop, host: loop.network.resolve(host)[0]),
+    (socket, "gethostbyname_ex", lambda loop, host: (host, [], loop.network.resolve(host))),
+    (socket, "socketpair", _refuse_pair),
+    (select, "select", _select),
+    (select, "poll", _Poll),
+]
+
+
+def _switch(real: Callable[..., Any], simulated: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(real)
+    def call(*values: Any, **named: Any) -> Any:
+        if programs and frames_of_program(sys._getframe(1)) is not None:  # noqa: SLF001
+            return simulated(programs[-1].loop, *values, **named)
+        return real(*values, **named)
+
+    return call
+
+
+@functools.cache
+def install() -> None:
+    """Let programs have the simulated functions from now on."""
+    for owner, name, simulated in _SIMULATED:
+        setattr(owner, name, staticmethod(_switch(getattr(owner, name), simulated)))
