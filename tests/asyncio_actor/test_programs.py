@@ -349,12 +349,15 @@ def test_threads_end_in_any_order(hosts):
     assert ended != sorted(ended) == list(range(20))
 
 
-def test_a_handler_of_a_signal_is_not_that_of_the_simulator(hosts):
+@pytest.mark.parametrize("fixture", ["simulated", "virtual"])
+def test_a_handler_of_a_signal_is_not_that_of_the_simulator(fixture, request):
     async def job(_host):
         signal.signal(signal.SIGTERM, print)
 
+    stage = request.getfixturevalue(fixture)
+    stage.add("a", Host)
     before = signal.getsignal(signal.SIGTERM)
-    on(hosts, "a", job)
+    on(stage, "a", job)
 
     assert signal.getsignal(signal.SIGTERM) == before
 

@@ -75,6 +75,7 @@ class ProgramLoop(SocketLoop):
         super().__init__()
         self.network = Network(name, owner, rng, self)
         self.threads = WorkerThreads(self, rng)
+        self.signal_handlers: dict[int, object] = {}  # of `signal.signal`
         self._owner = owner
         self._guard = ProgramGuard(name, partial(setattr, self, "failure"))
         self._guard.loop = self

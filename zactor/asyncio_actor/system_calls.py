@@ -1,4 +1,4 @@
-"""The functions of `socket` and `select` for a program: new sockets, the look-up of names, and polls.
+"""The functions of `socket`, `select` and `signal` for a program: new sockets, names, polls, and handlers.
 
 `install` replaces them for good, but each other caller than a program gets the real function. A name that was imported
 before, as by `from socket import gethostbyname`, stays real, and so is an escape.
@@ -6,9 +6,12 @@ before, as by `from socket import gethostbyname`, stays real, and so is an escap
 
 from __future__ import annotations
 
+import errno
 import functools
 import ipaddress
+import os
 import select
+import signal
 import socket
 import sys
 from collections.abc import Callable, Iterable
@@ -126,6 +129,20 @@ class _Poll:
         return [(each, mask) for each, mask in masks.items() if mask]
 
 
+def _getsignal(loop: Any, number: int) -> Any:
+    usual = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+    return loop.signal_handlers.get(signal.Signals(number), usual)
+
+
+def _signal(loop: Any, number: int, handler: object) -> Any:
+    """Note a handler, which is never called. The real signals belong to the simulator."""
+    if number in (signal.SIGKILL, signal.SIGSTOP):
+        raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+    earlier = _getsignal(loop, number)
+    loop.signal_handlers[number] = handler
+    return earlier
+
+
 _SIMULATED: list[tuple[Any, str, Callable[..., Any]]] = [
     (socket.socket, "__new__", lambda loop, *_values, **_named: blank_socket(loop)),
     (sys.modules["_socket"], "getaddrinfo", getaddrinfo),  # `socket.getaddrinfo` calls it, under any imported name
@@ -136,6 +153,8 @@ _SIMULATED: list[tuple[Any, str, Callable[..., Any]]] = [
     (socket, "socketpair", _refuse_pair),
     (select, "select", _select),
     (select, "poll", _Poll),
+    (sys.modules["_signal"], "getsignal", _getsignal),
+    (sys.modules["_signal"], "signal", _signal),
 ]
 
 

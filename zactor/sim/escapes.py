@@ -27,7 +27,6 @@ import builtins
 import copyreg
 import ctypes
 import datetime
-import errno
 import functools
 import importlib.util
 import io
@@ -155,7 +154,6 @@ class Program(Protocol):
 
     base: FrameType | None
     host_name: str
-    signal_handlers: dict[int, Any]
     loop: object
 
     def sample(self, interrupted: FrameType) -> None:
@@ -258,23 +256,7 @@ def _timed_uuid(version: int, watch: _Watch, node: int | None = None, clock_seq:
     return uuid.UUID(int=(times[version] | version << 12) << 64 | (0x8000 | sequence) << 48 | node)
 
 
-def _signal_handler(_watch: _Watch, signalnum: int) -> Any:
-    usual = signal.default_int_handler if signalnum == signal.SIGINT else signal.SIG_DFL
-    return programs[-1].signal_handlers.get(signal.Signals(signalnum), usual)
-
-
-def _set_signal_handler(watch: _Watch, signalnum: int, handler: object) -> Any:
-    """Note a program's handler, which is never called. The real signals belong to the simulator."""
-    if signalnum in (signal.SIGKILL, signal.SIGSTOP):
-        raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
-    earlier = _signal_handler(watch, signalnum)
-    programs[-1].signal_handlers[signalnum] = handler
-    return earlier
-
-
 _VIRTUAL: dict[str, Callable[..., Any]] = {
-    "signal.signal": _set_signal_handler,
-    "signal.getsignal": _signal_handler,
     **_RARE_CLOCKS,
     **{f"uuid.{name}": functools.partial(_timed_uuid, int(name[-1])) for name in _TIMED_UUIDS},
     _HOST_NAME: lambda _watch: programs[-1].host_name,
@@ -687,7 +669,7 @@ def _replacements() -> Iterator[_Replacement]:
         (random.Random, ("seed",), CHANCE),
         (uuid, _TIMED_UUIDS, CHANCE),
         (socket, ("gethostname",), ""),
-        (signal, ("signal", "getsignal", *_USE_SIGNALS), ""),
+        (signal, _USE_SIGNALS, ""),
     ]
     for owner, names, instead in (*FORBIDDEN, *allowed):
         for name in names:

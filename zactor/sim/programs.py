@@ -43,7 +43,6 @@ class ProgramGuard:
 
     def __init__(self, host_name: str, on_spin: Callable[[Exception], None]) -> None:
         self.host_name = host_name
-        self.signal_handlers: dict[int, object] = {}
         self.base: FrameType | None = None
         self.loop: object = None
         self._on_spin = on_spin
