@@ -6,7 +6,6 @@ running Python has them. This module takes the place of the selector beneath the
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import gc
 import inspect
@@ -211,7 +210,7 @@ def _checked(method: Callable[..., Any]) -> Callable[..., Any]:
     return call
 
 
-for _name in dir(asyncio.SelectorEventLoop):
+for _name in dir(selector_events.BaseSelectorEventLoop):
     if _name in _BORROWED or _name.startswith(_BORROWED_HELPERS):
-        _method = getattr(asyncio.SelectorEventLoop, _name)
+        _method = getattr(selector_events.BaseSelectorEventLoop, _name)
         setattr(SocketLoop, _name, _checked(_method) if inspect.iscoroutinefunction(_method) else _method)
