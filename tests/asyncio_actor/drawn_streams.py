@@ -11,6 +11,7 @@ import bisect
 import contextvars
 import random
 import socket
+import struct
 from typing import NamedTuple
 
 SMALL_SIZES = (0, 1, 2, 100, 1500)
@@ -23,7 +24,7 @@ FLOOD_BYTES = 1_500_000
 """No system has room for so much, with buffers of `SOCKET_BUFFER_BYTES`."""
 
 SOCKET_BUFFER_BYTES = 128 << 10
-ENDINGS = ("write_eof", "close", "abort")
+ENDINGS = ("write_eof", "close", "abort", "reset", "shutdown")
 CONTENT = random.Random(0).randbytes(1 << 16) * 128
 """The bytes that each end writes, from the beginning."""
 
@@ -69,6 +70,14 @@ class End:
 
     def abort(self):
         self.transport.abort()
+
+    def reset(self):
+        self.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self.transport.abort()
+
+    def shutdown(self):
+        if not self.is_blocked():
+            self.transport.get_extra_info("socket").shutdown(socket.SHUT_WR)
 
     def note(self, what, error):
         # With a flood, timing decides whether the read or the write meets the reset, and each has its own class.

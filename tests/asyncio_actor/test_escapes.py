@@ -19,8 +19,8 @@ from zactor.testing import Simulated, SimulationEscape, library_setting
 
 LIBRARY = """\
 import asyncio, concurrent.futures, importlib.resources, logging, os, pathlib, shutil, socket, sqlite3, subprocess
-import select, signal, sys, threading, time, traceback
-from socket import gethostbyname
+import signal, sys, threading, time, traceback
+import select
 
 async def work():
     await asyncio.sleep(1)
@@ -97,6 +97,8 @@ def escape_of_work():
         ("socket.socket(type=socket.SOCK_DGRAM).sendto(b'', ('224.0.0.251', 9))", "a broadcast or multicast"),
         ("socket.socket().setsockopt(socket.IPPROTO_IP, socket.IP_TTL, 1)", "the option"),
         ("select.select([socket.socket(type=socket.SOCK_DGRAM)], [], [])", "a poll that blocks"),
+        ("type('Own', (socket.socket,), {})()", "Own, a subclass of socket.socket"),
+        ("socket.socket().makefile()", "socket.makefile"),
         ("socket.socket(fileno=0)", "a socket of the real system"),
         ("asyncio.get_running_loop().add_reader(0, print)", "a socket or a pipe of the real system"),
         ("open('made', 'w')", "the file 'made'"),

@@ -12,7 +12,7 @@ import inspect
 import itertools
 import zlib
 from asyncio import selector_events
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextvars import copy_context
 from socket import SOCK_STREAM, SocketType
 from typing import Any
@@ -70,6 +70,9 @@ class _StreamTransport(_Repeatable, _Selecting._SelectorSocketTransport):  # typ
         if isinstance(data, bytes | bytearray | memoryview) and data and not self._conn_lost:
             self._sock.port.stream.name_write(bytes(data))
         super().write(data)
+
+    def writelines(self, list_of_data: Iterable[Any]) -> None:
+        self.write(b"".join(list_of_data))  # from Python 3.12 on, asyncio would buffer them without a name
 
 
 class _DatagramTransport(_Repeatable, _Selecting._SelectorDatagramTransport):  # type: ignore[misc]  # noqa: SLF001

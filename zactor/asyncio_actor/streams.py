@@ -228,8 +228,8 @@ class Stream:
         """Take as many bytes as the window allows. They leave when the loop next rests."""
         if self.is_reset or self._has_written_eof:
             raise os_error(self.take_error() or errno.EPIPE)
-        if data and self._named <= self._sent + len(self._outgoing):
-            self.name_write(data)
+        if unnamed := data[self._named - self._sent - len(self._outgoing) :]:
+            self.name_write(unnamed)
         taken = data[: self._room()]
         self._outgoing += taken
         self._network.plan_flush(self)

@@ -82,6 +82,12 @@ def _gethostbyaddr(loop: Any, host: str) -> tuple[str, list[str], list[str]]:
         raise socket.herror(1, "Unknown host") from None
 
 
+def _new_socket(loop: Any, kind: type, /, *_values: object, **_named: object) -> socket.socket:
+    if kind is not socket.socket:
+        raise loop.refusal(f"{kind.__name__}, a subclass of socket.socket")
+    return blank_socket(loop)
+
+
 def _refuse_pair(loop: Any, *_values: object, **_named: object) -> None:
     raise loop.refusal("a socket of Unix")
 
@@ -144,7 +150,7 @@ def _signal(loop: Any, number: int, handler: object) -> Any:
 
 
 _SIMULATED: list[tuple[Any, str, Callable[..., Any]]] = [
-    (socket.socket, "__new__", lambda loop, *_values, **_named: blank_socket(loop)),
+    (socket.socket, "__new__", _new_socket),
     (sys.modules["_socket"], "getaddrinfo", getaddrinfo),  # `socket.getaddrinfo` calls it, under any imported name
     (socket, "getnameinfo", getnameinfo),
     (socket, "gethostbyaddr", _gethostbyaddr),
