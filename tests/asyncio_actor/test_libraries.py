@@ -129,11 +129,22 @@ def test_repaired_copies_pass(trial, packages, settings, tmp_path):
 
 
 @pytest.mark.parametrize("trial", ["chat", "web"])
-def test_the_servers_of_websockets_and_aiohttp_answer_under_faults(trial, tmp_path):
+def test_websockets_and_aiohttp_answer_under_faults(trial, tmp_path):
     code, said = trials_for(trial, tmp_path).run(f"sim {trial}.yaml --seeds 1..5")
 
     assert (code, "5 seeds: 5 ok\n" in said) == (0, True)
     assert {"cut", "lose", "partition", "kill"} <= set(re.findall("[a-z]+", re.search("\nacted: .*", said)[0]))
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    ("trial", "settings"),
+    [("api", ""), ("api", "--set site.server=hypercorn"), ("coap", ""), ("mail", ""), ("rpc", ""), ("ssh", "")],
+)
+def test_both_ends_of_a_library_answer_under_faults(trial, settings, tmp_path):
+    code, said = trials_for(trial, tmp_path).run(f"sim {trial}.yaml --seed 1 {settings}")
+
+    assert (code, said.split()[:3]) == (0, ["seed", "1", "ok"])
 
 
 @pytest.mark.parametrize("choose", [min, max])
@@ -156,4 +167,4 @@ def test_each_wrapper_is_short_and_uses_no_private_name():
 
     for text in [*of_guide, *map(Path.read_text, files)]:
         assert len(text.splitlines()) <= 50
-        assert not re.search(r"\b_\w", text)
+        assert not re.search(r"\b_(?!_\w+__\b)\w", text)

@@ -1,11 +1,10 @@
-"""aiohttp: a server sends each body back, and the clients of the trial write their requests by hand."""
+"""aiohttp: its server sends each body back to its client."""
 
-import asyncio
-import contextlib
-
+import aiohttp
 from aiohttp import web
+from echoes import EchoClient
 
-from zactor import AsyncioActor, Workload
+from zactor import AsyncioActor
 
 
 async def echo(request):
@@ -21,20 +20,13 @@ class Site(AsyncioActor):
         await web.TCPSite(self.runner, port=80).start()
 
 
-class Browser(AsyncioActor, Workload):
-    async def run(self):
-        while True:
-            await self.call(self.post(self.rng.randbytes(self.rng.choice([0, 200, 70_000]))))
-            await self.sleep(0.2)
+class Client(EchoClient):
+    async def main(self):
+        self.session = aiohttp.ClientSession()
 
-    async def post(self, body):
-        operation = self.invoke("echo", len(body))
-        try:
-            reader, writer = await asyncio.open_connection("site", 80)
-            with contextlib.closing(writer):
-                writer.write(b"POST / HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
-                if not (await reader.read()).endswith(b"\r\n\r\n" + body):
-                    self.bad_answer("the echo differs from the body")
-            self.answered(operation)
-        except OSError as error:
-            self.unknown(operation, error)
+    def errors(self):
+        return (aiohttp.ClientError,)
+
+    async def echo(self, text):
+        async with self.session.post("http://site/", data=text) as response:
+            return await response.text()

@@ -4,4 +4,4 @@ nodes:
 sim:
   strict: true
   unexplained: fail
-  workload: ./web.py:Browser
+  workload: ./web.py:Client

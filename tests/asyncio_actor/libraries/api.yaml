@@ -1,0 +1,8 @@
+name: api
+nodes:
+  site: {kind: ./api.py:Site}
+sim:
+  clients: 1
+  for: 20s
+  unexplained: fail
+  workload: ./api.py:Client

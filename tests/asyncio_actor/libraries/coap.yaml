@@ -1,0 +1,8 @@
+name: coap
+nodes:
+  site: {kind: ./coap.py:Site}
+sim:
+  clients: 1
+  for: 20s
+  unexplained: fail
+  workload: ./coap.py:Client
