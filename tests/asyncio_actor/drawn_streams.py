@@ -76,7 +76,7 @@ class End:
         self.transport.abort()
 
     def shutdown(self):
-        if not self.is_blocked():
+        if not (self.is_blocked() or self.other.has_flooded):  # else the buffers decide whether it has ended
             self.transport.get_extra_info("socket").shutdown(socket.SHUT_WR)
 
     def note(self, what, error):

@@ -167,7 +167,7 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
 
     def getpeername(self) -> Endpoint:
         stream = self.port.stream
-        if peer := stream.other if stream and stream.is_open and not stream.is_reset else self.port.peer:
+        if peer := stream.other if stream and stream.is_connected() else self.port.peer:
             return peer
         raise os_error(errno.ENOTCONN)
 

@@ -211,6 +211,10 @@ class Stream:
         return self._read_by_peer + WINDOW_BYTES - self._sent - len(self._outgoing)
 
     # --- for the socket
+    def is_connected(self) -> bool:
+        """Return whether the connection is open in at least one direction."""
+        return self.is_open and not self.is_reset and not (self._has_eof and self._has_written_eof)
+
     def is_readable(self) -> bool:
         """Return whether `read` would not have to wait."""
         return bool(self._incoming) or self._has_eof or self.is_reset or self._is_reading_shut
