@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import errno
 import gc
+import importlib
 import signal
 import socket
 import ssl
@@ -18,7 +19,7 @@ import pytest
 
 from zactor import ActorFailed, AsyncioActor, Down, UserError, launch, method
 from zactor import on as handler
-from zactor.asyncio_actor.streams import WINDOW_BYTES
+from zactor.asyncio_actor.packets import BUFFER_BYTES
 from zactor.testing import Simulated, SimulationEscape
 
 
@@ -158,7 +159,7 @@ def test_a_writer_waits_when_nobody_reads(hosts):
     kept = []
     on(hosts, "b/0", deaf)
 
-    assert WINDOW_BYTES < on(hosts, "a", job) < 2 * WINDOW_BYTES + 2 * 65_536
+    assert 2 * BUFFER_BYTES < on(hosts, "a", job) < 4 * BUFFER_BYTES + 2 * 65_536
     on(hosts, "b/0", lambda _host: asyncio.to_thread(kept.pop().close))
 
 
@@ -166,7 +167,7 @@ def test_streams_that_together_fill_the_outbox_lose_nothing(hosts):
     async def exchange():
         reader, writer = await asyncio.open_connection("b/0", 7)
         with contextlib.closing(writer):
-            writer.write(bytes(WINDOW_BYTES))
+            writer.write(bytes(2 * BUFFER_BYTES))
             writer.write_eof()
             return len(await reader.read())
 
@@ -175,7 +176,7 @@ def test_streams_that_together_fill_the_outbox_lose_nothing(hosts):
 
     on(hosts, "b/0", echo)
 
-    assert set(on(hosts, "a", job)) == {WINDOW_BYTES}
+    assert set(on(hosts, "a", job)) == {2 * BUFFER_BYTES}
 
 
 def test_a_closed_port_refuses_and_a_taken_one_cannot_be_bound(hosts):
@@ -350,10 +351,13 @@ def test_threads_end_in_any_order(hosts):
 
 
 @pytest.mark.parametrize("fixture", ["simulated", "virtual"])
-def test_a_handler_of_a_signal_is_not_that_of_the_simulator(fixture, request):
+def test_a_handler_of_a_signal_is_not_that_of_the_simulator(fixture, request, tmp_path, monkeypatch):
     async def job(_host):
         signal.signal(signal.SIGTERM, print)
+        del sys.modules[importlib.import_module("taking").__name__]
 
+    (tmp_path / "taking.py").write_text("import signal\nsignal.signal(signal.SIGTERM, print)\n")
+    monkeypatch.syspath_prepend(tmp_path)
     stage = request.getfixturevalue(fixture)
     stage.add("a", Host)
     before = signal.getsignal(signal.SIGTERM)

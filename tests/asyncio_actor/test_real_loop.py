@@ -166,6 +166,19 @@ async def a_failed_task_that_is_held_is_awaited_later(loop):
     return seen
 
 
+async def an_eager_task_begins_at_once_in_its_context(loop):
+    async def note():
+        seen.append(PLACE.get())
+
+    seen = []
+    context = contextvars.copy_context()
+    context.run(PLACE.set, "given")
+    task = loop.create_task(note(), context=context, **({"eager_start": True} if sys.version_info >= (3, 14) else {}))
+    seen.append("made")
+    await task
+    return seen
+
+
 async def handles_are_those_of_asyncio(loop):
     soon, early, late = loop.call_soon(int), loop.call_at(1e12, int), loop.call_at(2e12, int)
     late.cancel()
@@ -208,6 +221,7 @@ PROGRAMS = [
     the_handler_gets_callbacks_tasks_and_messages,
     the_handler_gets_errors_of_protocols_but_none_of_the_system,
     a_failed_task_that_is_held_is_awaited_later,
+    an_eager_task_begins_at_once_in_its_context,
     handles_are_those_of_asyncio,
     generators_are_shut_down,
     handlers_of_signals_are_kept,

@@ -269,3 +269,35 @@ def test_the_end_of_a_process_ends_its_streams_as_on_linux(fault, request_bytes,
             seen.add(on(stage, "a", read))
 
     assert seen == endings
+
+
+@pytest.mark.parametrize(("is_open", "limit_s"), [(False, 127), (True, 924)])
+def test_a_connection_gives_up_when_linux_does(hosts, is_open, limit_s):
+    async def job(host):
+        began_s = asyncio.get_running_loop().time()
+        with pytest.raises(TimeoutError):  # noqa: PT012
+            if not is_open:
+                await connect(host)
+            host.writer.write(b"?")
+            await host.reader.read()
+        return asyncio.get_running_loop().time() - began_s
+
+    on(hosts, "b/0", echo)
+    if is_open:
+        on(hosts, "a", connect)
+    hosts.do("partition", "b/0", others=("a",))
+
+    assert limit_s <= on(hosts, "a", job, 1000) < limit_s + 10
+
+
+@pytest.mark.parametrize(("send_bytes", "receive_bytes"), [(3000, 2000), (3000, 200_000), (200_000, 2000)])
+def test_a_writer_is_ahead_by_both_buffers(hosts, send_bytes, receive_bytes):
+    async def job(_host):
+        with contextlib.ExitStack() as stack:
+            near, far = await pair(stack)
+            near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, send_bytes)
+            far.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_bytes)
+            await asyncio.sleep(1)
+            return near.send(bytes(1 << 20))
+
+    assert on(hosts, "a", job) == 2 * (send_bytes + receive_bytes)

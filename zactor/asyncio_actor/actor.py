@@ -15,7 +15,7 @@ from typing import Any
 from zactor.actor import ASYNC, WITH_ENVELOPE, Actor, Down, Up, on
 from zactor.asyncio_actor.addresses import address_of, named_by
 from zactor.asyncio_actor.loop import ProgramLoop
-from zactor.asyncio_actor.network import PathFaults, PeerState
+from zactor.asyncio_actor.network import Network, PathFaults, PeerState
 from zactor.asyncio_actor.packets import (
     Accept,
     Connect,
@@ -309,7 +309,7 @@ class LoopHost:
     def actors(self) -> list[str]:
         """Return the names of the topology's actors, and of the others in this process."""
         kernel = self._cell.kernel
-        return list(self._reading("actors", sorted({*kernel.peers.nodes, *kernel.cells})))
+        return list(self.reading("actors", sorted({*kernel.peers.nodes, *kernel.cells})))
 
     def faults_to(self, actor: str) -> PathFaults:
         """Return the faults of the path to an actor. A partition would hold messages back, but it loses datagrams."""
@@ -320,35 +320,40 @@ class LoopHost:
             way = world.sim.network.way(world.process, process)
             is_away = way.shut or process not in world.sim.processes or not world.sim.processes[process].up
             faults = PathFaults(100 if is_away else way.loses, way.doubles, way.reorders)
-        return PathFaults(*self._reading("path", tuple(faults)))
+        return PathFaults(*self.reading("path", tuple(faults)))
 
     def state_of(self, actor: str) -> PeerState:
         """Return the truth about an actor. A `Down` does not tell its end from a partition or a pause."""
         kernel = self._cell.kernel
         world = kernel.world
-        state = PeerState(_life_of(kernel.cells.get(actor)))
+        network = _network_of(kernel.cells.get(actor))
+        state = PeerState(network.life if network else 0)
         if isinstance(world, ProcessWorld) and actor not in kernel.cells:
             sim = world.sim
             own = world.process
             homes = (name for name, each in sim.processes.items() if actor in each.kernel.cells)
             process = kernel.peers.process_of(actor) or next(homes, own)
-            is_up = process in sim.processes and sim.processes[process].up
+            other = sim.processes.get(process)
+            network = _network_of(sim.cell_in(process, actor)) if other and other.up else None
             state = PeerState(
-                life=_life_of(sim.cell_in(process, actor)) if is_up else 0,
-                is_reachable=not sim.network.way(process, own).shut,
+                life=network.life if network else 0,
+                is_heard=not sim.network.way(process, own).shut and (other is None or other.has_power),
+                hears=not sim.network.way(own, process).shut,
                 blackouts=sim.blackouts[process],
                 cuts=sim.cuts[own, process] + sim.cuts[process, own],
+                halted_ports=network.public_ports() if network and other and other.missed is not None else None,
             )
-        return PeerState(*self._reading("peer", tuple(state)))
+        return PeerState(*self.reading("peer", tuple(state)))
 
-    def _reading(self, source: str, value: Any) -> Any:
+    def reading(self, source: str, value: Any) -> Any:
+        """Return a value, or in a replay the one that was recorded."""
         tap = self._cell.kernel.tap
         return value if tap is None else tap.reading(self._cell, {source: value})[source]
 
 
-def _life_of(cell: Cell | None) -> int:
-    host = getattr(cell and cell.actor, "_asyncio_host", None)
-    return 0 if host is None else int(host.loop.network.life)
+def _network_of(cell: Cell | None) -> Network | None:
+    host: LoopHost | None = getattr(cell and cell.actor, "_asyncio_host", None)
+    return None if host is None else host.loop.network
 
 
 async def _result_of(function: Any, values: tuple[Any, ...], named: dict[str, Any]) -> Any:

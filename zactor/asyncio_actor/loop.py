@@ -16,15 +16,16 @@ import traceback
 from asyncio import BaseEventLoop, Future, iscoroutine, sleep
 from asyncio.log import logger
 from asyncio.tasks import _register_task
+from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from types import FrameType
 from typing import Any, Protocol
 from weakref import WeakKeyDictionary
 
+from zactor.asyncio_actor.failures import FailedFuture
 from zactor.asyncio_actor.handles import ProgramHandle, ProgramTimer
 from zactor.asyncio_actor.network import Network, Outside
 from zactor.asyncio_actor.socket_loop import SocketLoop, collecting
@@ -39,8 +40,8 @@ from zactor.sim.programs import ProgramGuard
 ROUNDS_MAX = 10_000
 """So often the loop may rest and go on in one turn. More is spinning, as with a writer that never waits."""
 
-_STEPS = ("advance", "_go_on_after", "result", "_work", "submit")
-"""The functions of a loop that have a future in a variable while an error passes them."""
+RECHECKS_MAX = 8
+"""When the loop rests, it looks at so many of the failed futures that the program held, in turns."""
 
 _WAYS_OUT = {
     "TLS": "turn TLS off for the simulation",
@@ -65,10 +66,14 @@ class LoopOwner(Outside, Protocol):
     def may_fail(self, error: BaseException, is_read: Callable[[], bool]) -> None:
         """Report an error at the end of the run, unless somebody has read it by then."""
 
+    def reading(self, source: str, value: Any) -> Any:
+        """Return a value that no input of the actor decides. A replay gets the recorded value instead."""
+
 
 class ProgramLoop(SocketLoop):
     """The loop of the actor `name`."""
 
+    is_eager_in_any_context = True
     slow_callback_duration = 0.1  # no callback takes any simulated time
 
     def __init__(self, name: str, owner: LoopOwner, rng: random.Random) -> None:
@@ -82,7 +87,8 @@ class ProgramLoop(SocketLoop):
         self._now_ns: int | None = None  # while `run` runs
         self._timers: list[tuple[int, int, Any]] = []  # a heap by time and order
         self._order = itertools.count()
-        self._failed: list[Any] = []  # tasks, and the futures of `gather` and of `run_in_executor`
+        self._failed: list[FailedFuture] = []  # since the loop last rested
+        self._held: deque[FailedFuture] = deque()
         self._handler: Callable[..., object] | None = None
         self._handled: object = None  # the error that the handler has now
         self._signals: set[int] = set()
@@ -138,23 +144,30 @@ class ProgramLoop(SocketLoop):
             self._owner.wake_in(self._timers[0][0] - now_ns)
 
     def expect_reading(self, future: Future[Any]) -> None:
-        """Have the error of a future reported, unless the program reads it."""
-        self._failed.append(future)
+        """Have the error of a future count, unless the program reads it."""
+        if self._failed and self._failed[-1].future is future:  # `note_error` has taken it for a plain future
+            self._failed.pop()
+        self._failed.append(FailedFuture(future, counts=True))
 
     def _report_failed(self) -> None:
         """Report the unread errors of futures that the program has dropped. One that it holds may be awaited later."""
-        unread = [each for each in reversed(self._failed) if not each.is_error_read]
+        fresh = self._failed
         self._failed = []
-        while unread:
-            future = unread.pop()
-            error = future.unread_error
-            _clear_own_frames(error)
-            unheld = object()
-            if sys.getrefcount(future) > sys.getrefcount(unheld):
-                self._owner.may_fail(error, partial(getattr, future, "is_error_read"))
-            else:
-                message = f"{'Task' if isinstance(future, LoopTask) else 'Future'} exception was never retrieved"
-                self.call_soon(self._handle, {"message": message, "exception": error, "future": future})
+        for failed in [self._held.popleft() for _ in range(min(len(self._held), RECHECKS_MAX))]:
+            self._report_or_keep(failed)
+        for failed in fresh:
+            if self._report_or_keep(failed) and failed.counts:
+                self._owner.may_fail(failed.error, failed.is_settled)
+
+    def _report_or_keep(self, failed: FailedFuture) -> bool:
+        """Return whether an error has to wait for its reader."""
+        if failed.is_settled():
+            return False
+        if self._owner.reading("held", failed.is_held()):  # a replay collects garbage at other moments
+            self._held.append(failed)
+            return True
+        self.call_soon(self._handle if failed.counts else self._call_handler, failed.take_context())
+        return False
 
     # --- for `DrivenLoop`
     def make_callback(self, callback: Any, args: tuple[Any, ...], context: Context | None) -> ProgramHandle:
@@ -175,6 +188,8 @@ class ProgramLoop(SocketLoop):
         is_failed_gather = isinstance(future, NumberedGathering) and isinstance(future.unread_error, Exception)
         if is_failed_gather or isinstance(future, LoopTask):
             self.expect_reading(future)
+        elif self._handler is not None:
+            self._failed.append(FailedFuture(future, counts=False))
 
     def callback_failed(self, error: BaseException) -> None:
         """Report an error that has left a callback. As in asyncio, the loop goes on."""
@@ -252,8 +267,8 @@ class ProgramLoop(SocketLoop):
         error = context.get("exception")
         if error is None:
             logger.error(context.get("message") or "Unhandled exception in event loop")
-        elif error is not self._handled and all(
-            error is not each.unread_error or each.is_error_read for each in self._failed
+        elif error is not self._handled and not any(
+            each.counts and each.error is error and not each.is_settled() for each in self._failed
         ):
             self._owner.failed(error)
 
@@ -262,6 +277,9 @@ class ProgramLoop(SocketLoop):
             return
         if self._handler is None or context.get("exception") is not None:
             self.default_exception_handler(context)
+        self._call_handler(context)
+
+    def _call_handler(self, context: dict[str, Any]) -> None:
         if self._handler is not None:
             self._handled = context.get("exception")
             try:
@@ -312,13 +330,3 @@ def _program_place(frames: Iterable[FrameType]) -> str:
     """Return the place of the frames that belong neither to zactor nor to Python."""
     others = (each for each in frames if not is_own_file(each.f_code.co_filename))
     return place_of([each for each in others if not is_of_python(each)])
-
-
-def _clear_own_frames(error: BaseException) -> None:
-    """Drop the variables of the loop's ended frames in a traceback, by which an error would hold its own future."""
-    for first, _ in traceback.walk_tb(error.__traceback__):
-        frame: FrameType | None = first
-        with suppress(RuntimeError):  # the frame still runs
-            while frame is not None and frame.f_code.co_name in _STEPS and is_own_file(frame.f_code.co_filename):
-                frame.clear()
-                frame = frame.f_back

@@ -11,6 +11,7 @@ import errno
 import random
 import socket
 import zlib
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from zactor.asyncio_actor.addresses import (
@@ -23,6 +24,7 @@ from zactor.asyncio_actor.addresses import (
     literal,
     named_by,
     os_error,
+    text_of,
 )
 from zactor.asyncio_actor.packets import Accept, Connect, Datagram, Packet, Receipt, Reset, Segment, Unreachable
 
@@ -47,13 +49,16 @@ CHECK_S = 0.25
 class PeerState(NamedTuple):
     """What another actor's system would tell of it. `life` differs after each restart, and is 0 while it is down.
 
-    `blackouts` counts the power failures of its computer, and `cuts` the faults `cut` between both actors.
+    `blackouts` counts the power failures of its computer, and `cuts` the faults `cut` between both actors. While its
+    process is paused or busy, `halted_ports` has the ports at which its system still opens connections.
     """
 
     life: int
-    is_reachable: bool = True
+    is_heard: bool = True
+    hears: bool = True
     blackouts: int = 0
     cuts: int = 0
+    halted_ports: Sequence[int] | None = None
 
 
 class PathFaults(NamedTuple):
@@ -98,8 +103,10 @@ class Network:
         self.outside = outside
         self.rng = rng
         self.call_later = loop.call_later
+        self.time = loop.time
         self._loop = loop
         self._ports: dict[tuple[int, int], list[Port]] = {}  # by their kind and number
+        self._connected: dict[tuple[int, int], list[Port]] = {}  # the accepted connections, likewise
         self.streams: dict[tuple[str, int], Stream] = {}  # by the other actor, and the number of this end
         self._unsent: dict[Stream, None] = {}  # the streams that have something for `flush`
         self._checked: set[str] = set()  # the actors for which a check is planned
@@ -139,11 +146,19 @@ class Network:
             raise os_error(errno.EADDRNOTAVAIL, f"{self.name} has the address {self.address}, and not {address}")
         number = number or self._free_number(port.kind)
         others = self._ports.setdefault((port.kind, number), [])
-        if any(each.excludes(port, address) for each in others):
+        connected = (each for each in self._connected.get((port.kind, number), ()) if each.holds_port())
+        if any(each.excludes(port, address) for each in (*others, *connected)):
             raise os_error(errno.EADDRINUSE, f"the port {number} of {self.name} is taken")
         port.own = address, number
         if port not in others:
             others.append(port)
+
+    def keep_taken(self, port: Port) -> None:
+        """Let an accepted connection keep its endpoint from later sockets."""
+        connected = self._connected.setdefault((port.kind, port.own[1]), [])
+        connected.append(port)
+        if len(connected).bit_count() == 1:  # so rarely that the cost for each connection is constant
+            connected[:] = [each for each in connected if each.holds_port()]
 
     def _free_number(self, kind: int) -> int:
         for _ in FREE_PORTS:
@@ -158,6 +173,11 @@ class Network:
         if others := [each for each in self._ports.pop(key, ()) if each is not port]:
             self._ports[key] = others
 
+    def public_ports(self) -> list[int]:
+        """Return the ports at which other actors can open connections."""
+        ports = (each for sharing in self._ports.values() for each in sharing)
+        return [each.own[1] for each in ports if each.backlog is not None and each.own[0] in (ANY, self.address)]
+
     def _taker(self, kind: int, to: str, source: str) -> Port | None:
         """Return the socket for a packet: the one that fits best, and among equal ones the same for each source."""
         address, number = endpoint_of(to)
@@ -168,7 +188,7 @@ class Network:
             if kind == socket.SOCK_DGRAM or each.backlog is not None
         }
         best = [each for each, rank in ranks.items() if rank == max(ranks.values())]
-        if len(best) > 1 and best[-1].option("SO_REUSEPORT"):
+        if len(best) > 1 and best[-1].options["SO_REUSEPORT"]:
             return best[zlib.crc32(source.encode()) % len(best)]
         return best[-1] if best else None
 
@@ -239,10 +259,10 @@ class Network:
             if (taker := self._taker(socket.SOCK_DGRAM, packet.to, packet.source)) is not None:
                 taker.take_datagram(packet)
             elif packet.wants_refusal:
-                self.outside.send(sender, Unreachable(source=packet.source))
+                self.outside.send(sender, Unreachable(source=packet.source, to=packet.to))
         elif isinstance(packet, Unreachable):
             for port in self._ports.get((socket.SOCK_DGRAM, endpoint_of(packet.source)[1]), ()):
-                if port.peer is not None:
+                if port.peer is not None and (text_of(port.own), text_of(port.peer)) == (packet.source, packet.to):
                     port.error = errno.ECONNREFUSED
         elif (stream := self.streams.get((sender, packet.connection))) is not None:
             stream.take(packet)

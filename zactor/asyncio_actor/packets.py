@@ -14,6 +14,9 @@ from zactor.message import Message
 
 __wire__ = "asyncio"
 
+BUFFER_BYTES = 128 << 10
+"""The size of each of a socket's two buffers, unless the program sets it."""
+
 
 class _Brief:
     __slots__ = ()
@@ -36,9 +39,10 @@ class Datagram(_Brief, Message[None]):
 
 
 class Unreachable(_Brief, Message[None]):
-    """Says that nobody listens at the port of a datagram, which came from `source`."""
+    """Says that nobody listens at the port of a datagram, which came from `source` and was meant for `to`."""
 
     source: str
+    to: str = ""
 
 
 class Connect(_Brief, Message[None]):
@@ -72,10 +76,11 @@ class Finish(_Brief, Message[None]):
 
 
 class Window(_Brief, Message[None]):
-    """Says that the program has read a stream up to `offset`, so that its writer may send more."""
+    """Says that the program has read a stream up to `offset`, and that its buffer has `room` bytes after that."""
 
     connection: int
     offset: int
+    room: int = BUFFER_BYTES
 
 
 class Receipt(_Brief, Message[None]):
@@ -85,6 +90,7 @@ class Receipt(_Brief, Message[None]):
     sent: int
     received: int
     read: int
+    room: int
     is_question: bool
 
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import errno
 import socket
-import struct
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
 
 from zactor.asyncio_actor.addresses import ANY, Endpoint, endpoint_of, os_error, text_of
-from zactor.asyncio_actor.packets import Connect, Datagram
-from zactor.asyncio_actor.streams import REFUSAL_S, Stream
+from zactor.asyncio_actor.packets import BUFFER_BYTES, Connect, Datagram
+from zactor.asyncio_actor.streams import Keepalive, Stream
 
 if TYPE_CHECKING:
     from zactor.asyncio_actor.network import Network
@@ -18,26 +18,51 @@ if TYPE_CHECKING:
 DATAGRAM_BYTES_MAX = 65_507
 """The most that UDP carries over IPv4."""
 
-DATAGRAMS_MAX = 256
-"""A socket drops the datagrams that come while so many are unread."""
+DATAGRAM_ROOM_BYTES = 512
+"""An unread datagram takes so much of a socket's buffer, besides its data. A full buffer drops further ones."""
 
-_NUMBERS = {
-    (socket.SOL_SOCKET, "SO_REUSEADDR SO_REUSEPORT SO_BROADCAST SO_KEEPALIVE"): 0,
-    (socket.SOL_SOCKET, "SO_SNDBUF SO_RCVBUF"): 212_992,
-    (socket.IPPROTO_IP, "IP_TOS"): 0,
-    (socket.IPPROTO_TCP, "TCP_NODELAY TCP_QUICKACK TCP_CORK"): 0,
-    (socket.IPPROTO_TCP, "TCP_KEEPIDLE"): 7200,
-    (socket.IPPROTO_TCP, "TCP_KEEPINTVL"): 75,
-    (socket.IPPROTO_TCP, "TCP_KEEPCNT"): 9,
-}
+BUFFER_BYTES_MAX = 212_992
+"""Linux takes no larger wish for a buffer, with its usual `rmem_max` and `wmem_max`. It doubles each wish."""
+
+
+def _within(highest: int) -> Callable[[int], int]:
+    def check(number: int) -> int:
+        if not 1 <= number <= highest:
+            raise os_error(errno.EINVAL)
+        return number
+
+    return check
+
+
+def _doubled(lowest: int) -> Callable[[int], int]:
+    return lambda number: max(lowest, 2 * min(number % (1 << 32), BUFFER_BYTES_MAX))
+
+
+class Option(NamedTuple):
+    """An option of sockets whose value is a number. `kept` returns what Linux keeps of a wish, or raises OSError."""
+
+    level: int
+    default: int = 0
+    kept: Callable[[int], int] = bool
+
 
 OPTIONS = {
-    name: (level, getattr(socket, name), struct.pack("i", default))
-    for (level, names), default in _NUMBERS.items()
-    for name in names.split()
-    if hasattr(socket, name)
-} | {"SO_LINGER": (socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 0, 0))}
-"""The options that a program may set, with their levels, numbers and defaults."""
+    "SO_REUSEADDR": Option(socket.SOL_SOCKET),
+    "SO_REUSEPORT": Option(socket.SOL_SOCKET),
+    "SO_BROADCAST": Option(socket.SOL_SOCKET),
+    "SO_KEEPALIVE": Option(socket.SOL_SOCKET),
+    "SO_LINGER": Option(socket.SOL_SOCKET),
+    "SO_SNDBUF": Option(socket.SOL_SOCKET, BUFFER_BYTES, _doubled(4608)),
+    "SO_RCVBUF": Option(socket.SOL_SOCKET, BUFFER_BYTES, _doubled(2304)),
+    "TCP_KEEPIDLE": Option(socket.IPPROTO_TCP, 7200, _within(32767)),
+    "TCP_KEEPINTVL": Option(socket.IPPROTO_TCP, 75, _within(32767)),
+    "TCP_KEEPCNT": Option(socket.IPPROTO_TCP, 9, _within(127)),
+    # These change only how soon a packet comes, which each seed draws anyway.
+    "TCP_NODELAY": Option(socket.IPPROTO_TCP),
+    "TCP_QUICKACK": Option(socket.IPPROTO_TCP, 1),
+    "IP_TOS": Option(socket.IPPROTO_IP, 0, lambda number: number & 0xFF),
+}
+"""The options that a program may set."""
 
 
 class Port:
@@ -49,32 +74,41 @@ class Port:
         self.descriptors = 0
         self.own: Endpoint = ANY, 0
         self.peer: Endpoint | None = None  # of UDP
-        self.options = {name: default for name, (_, _, default) in OPTIONS.items()}
+        self.options = {name: option.default for name, option in OPTIONS.items()}
+        self.linger_s = 0
         self.stream: Stream | None = None
+        self.is_connecting = False  # until a further `connect` has told the outcome
         self.backlog: int | None = None  # while it listens
         self.accepted: deque[Port] = deque()
         self.datagrams: deque[Datagram] = deque()
         self.error = 0  # of UDP
 
-    def option(self, name: str) -> int:
-        """Return the first number of an option."""
-        return int(struct.unpack_from("i", self.options.get(name, bytes(4)))[0])
-
     def apply_options(self) -> None:
-        """Tell the connection whether it has to find out that its peer has lost power."""
+        """Give the connection its buffers, and its probes for a peer that has gone without a word."""
+        options = self.options
+        probes = Keepalive(options["TCP_KEEPIDLE"], options["TCP_KEEPINTVL"] * options["TCP_KEEPCNT"])
         if self.stream is not None:
-            self.stream.keepalive_s = self.option("TCP_KEEPIDLE") if self.option("SO_KEEPALIVE") else None
+            self.stream.configure(
+                options["SO_SNDBUF"], options["SO_RCVBUF"], probes if options["SO_KEEPALIVE"] else None
+            )
 
     def excludes(self, other: Port, address: str) -> bool:
         """Return whether this socket keeps another one from having its port at an address."""
         if other is self or (address != self.own[0] and ANY not in (address, self.own[0])):
             return False
-        may_reuse = self.option("SO_REUSEADDR") and other.option("SO_REUSEADDR") and self.backlog is None
-        return not (may_reuse or (self.option("SO_REUSEPORT") and other.option("SO_REUSEPORT")))
+        may_reuse = self.options["SO_REUSEADDR"] and other.options["SO_REUSEADDR"] and self.backlog is None
+        return not (may_reuse or (self.options["SO_REUSEPORT"] and other.options["SO_REUSEPORT"]))
+
+    def holds_port(self) -> bool:
+        """Return whether a connection is open, or in the state TIME_WAIT."""
+        assert self.stream is not None
+        return not self.stream.has_ended() or self.network.time() < self.stream.time_wait_until_s
 
     def is_readable(self) -> bool:
         """Return whether a read or an `accept` would not have to wait."""
-        return self.stream.is_readable() if self.stream else bool(self.accepted or self.datagrams or self.error)
+        if self.kind == socket.SOCK_DGRAM:
+            return bool(self.datagrams or self.error)
+        return self.stream.is_readable() if self.stream else self.backlog is None or bool(self.accepted)
 
     def is_writable(self) -> bool:
         """Return whether a write would not have to wait."""
@@ -92,14 +126,16 @@ class Port:
             port = Port(self.network, self.kind)
             port.own = endpoint_of(packet.to)
             port.options = dict(self.options)
+            port.linger_s = self.linger_s
             port.stream = Stream(self.network, sender, packet.connection, port.own, endpoint_of(packet.source))
             port.stream.take(packet)
             port.apply_options()
             self.accepted.append(port)
+            self.network.keep_taken(port)
 
     def take_datagram(self, datagram: Datagram) -> None:
         """Keep a datagram for a later read."""
-        if len(self.datagrams) < DATAGRAMS_MAX:
+        if sum(DATAGRAM_ROOM_BYTES + len(each.data) for each in self.datagrams) < self.options["SO_RCVBUF"]:
             self.datagrams.append(datagram)
 
     def _way_to(self, to: Endpoint) -> tuple[Endpoint, Endpoint]:
@@ -119,10 +155,8 @@ class Port:
             self.peer = to
             return
         self.stream = Stream(network, actor, network.new_connection(), own, to)
-        self.stream.ask()
+        self.stream.open()
         self.apply_options()
-        if actor in network.down:
-            network.call_later(REFUSAL_S, network.check_peer, actor)
 
     def send_datagram(self, data: bytes, to: Endpoint) -> None:
         """Send a datagram at once."""
@@ -139,5 +173,4 @@ class Port:
         while self.accepted:
             self.accepted.popleft().close(resets=True)
         if self.stream is not None:
-            lingers, linger_s = struct.unpack("ii", self.options["SO_LINGER"])
-            self.stream.close(resets=resets or (lingers and not linger_s))
+            self.stream.close(resets=resets or bool(self.options["SO_LINGER"] and not self.linger_s))

@@ -18,7 +18,7 @@ from zactor.asyncio_actor.addresses import Endpoint, endpoint_of, os_error
 from zactor.asyncio_actor.ports import OPTIONS, Port
 from zactor.asyncio_actor.streams import Stream
 
-_OPTION_NAMES = {(level, number): name for name, (level, number, _) in OPTIONS.items()}
+_OPTION_NAMES = {(each.level, getattr(socket, name)): name for name, each in OPTIONS.items() if hasattr(socket, name)}
 _FLAGS = socket.MSG_PEEK | socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
 _NONBLOCK = getattr(socket, "SOCK_NONBLOCK", 0)
 _REFUSED = ("makefile", "sendfile", "recvmsg", "recvmsg_into", "sendmsg_afalg")
@@ -83,6 +83,10 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
                 raise self.loop.refusal("a socket that blocks")
             raise os_error(errno.EAGAIN)
 
+    def _check_unused(self) -> None:
+        if (stream := self.port.stream) is not None and stream.has_ended():
+            raise self.loop.refusal("a socket again whose connection has ended", "make a new socket")
+
     def _endpoint(self, address: Any) -> Endpoint:
         if not isinstance(address, tuple) or len(address) != 2:
             raise TypeError("AF_INET address must be a pair (host, port)")
@@ -134,19 +138,23 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
         self.timeout = None if flag else 0.0
 
     # --- options and addresses
-    def _option_name(self, level: int, option: int) -> str:
+    def _option_name(self, level: int, option: int, error: int) -> str:
+        if self.port.kind == socket.SOCK_DGRAM and level == socket.IPPROTO_TCP:
+            raise os_error(error)
         if (level, option) not in _OPTION_NAMES:
             raise self.loop.refusal(f"the option {option} of a socket at the level {level}")
         return _OPTION_NAMES[level, option]
 
     def setsockopt(self, level: int, option: int, value: Any, /) -> None:
-        name = self._option_name(level, option)
-        if level == socket.IPPROTO_TCP and self.type == socket.SOCK_DGRAM:
-            raise os_error(errno.ENOPROTOOPT)
+        name = self._option_name(level, option, errno.ENOPROTOOPT)
         content = struct.pack("i", value) if isinstance(value, int) else bytes(memoryview(value))
-        if len(content) < (size := len(self.port.options[name])):
+        layout = struct.Struct("ii" if name == "SO_LINGER" else "i")
+        if len(content) < layout.size:
             raise os_error(errno.EINVAL)
-        self.port.options[name] = content[:size]
+        wish, *linger_s = layout.unpack_from(content)
+        self.port.options[name] = OPTIONS[name].kept(wish)
+        if wish and linger_s:
+            self.port.linger_s = linger_s[0]
         self.port.apply_options()
 
     def getsockopt(self, level: int, option: int, size: int = 0, /) -> Any:
@@ -159,7 +167,8 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
         if level == socket.SOL_SOCKET and option in facts:
             content = struct.pack("i", facts[option]())
         else:
-            content = port.options[self._option_name(level, option)]
+            name = self._option_name(level, option, errno.EOPNOTSUPP)
+            content = struct.pack("ii", port.options[name], port.linger_s)[: 8 if name == "SO_LINGER" else 4]
         return content[:size] if size else struct.unpack_from("i", content)[0]
 
     def getsockname(self) -> Endpoint:
@@ -173,6 +182,7 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
 
     def bind(self, address: Any, /) -> None:
         own = self._endpoint(address)
+        self._check_unused()
         if self.port.own[1]:
             raise os_error(errno.EINVAL)
         self.loop.network.bind(self.port, own)
@@ -180,6 +190,7 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
     # --- connections
     def listen(self, backlog: int = 128, /) -> None:
         port = self.port
+        self._check_unused()
         if port.kind == socket.SOCK_DGRAM or port.stream is not None:
             raise os_error(errno.EINVAL if port.stream else errno.EOPNOTSUPP)
         self.loop.network.bind(port, port.own)  # of two sockets with SO_REUSEADDR, only one may listen
@@ -196,16 +207,19 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
     def connect(self, address: Any, /) -> None:
         port = self.port
         to = self._endpoint(address)
-        if port.stream is not None and port.stream.is_reset and not port.stream.is_open:
-            error = port.take_error() or errno.ECONNABORTED
-            port.stream = None
-            raise os_error(error)
+        if port.is_connecting and port.stream and (port.stream.is_open or port.stream.is_reset):
+            port.is_connecting = False  # Linux tells the next call the outcome of the first
+            if port.stream.is_reset:
+                raise os_error(port.take_error() or errno.ECONNABORTED)
+            return
+        self._check_unused()
         if port.stream is not None or port.backlog is not None:
-            raise os_error(errno.EALREADY if port.stream and not port.stream.is_open else errno.EISCONN)
+            raise os_error(errno.EALREADY if port.is_connecting else errno.EISCONN)
         if self.type == socket.SOCK_STREAM and self.timeout != 0:
             raise self.loop.refusal("a socket that blocks")
         port.connect(to)
         if self.type == socket.SOCK_STREAM:
+            port.is_connecting = True
             raise os_error(errno.EINPROGRESS)
 
     def connect_ex(self, address: Any, /) -> int:
@@ -221,12 +235,14 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
         if self.port.backlog is not None or self.port.peer is not None:
             raise self.loop.refusal("shutdown of a socket that is no connection of TCP")
         self.getpeername()
+        self.port.is_connecting = False
         self._stream().shut(reading=how != socket.SHUT_WR, writing=how != socket.SHUT_RD)
 
     # --- data
     def send(self, data: Any, flags: int = 0, /) -> int:
         if self.type == socket.SOCK_DGRAM:
             if self.port.peer is None:
+                self.loop.network.bind(self.port, self.port.own)  # Linux chooses a port before it fails
                 raise os_error(errno.EDESTADDRREQ)
             return self.sendto(data, flags, self.port.peer)
         stream = self._stream(errno.EPIPE)

@@ -1,6 +1,6 @@
 """One end of a connection of TCP, as the system keeps it.
 
-A writer may be `WINDOW_BYTES` ahead of what the other program has read. That stands for the buffers of both systems.
+A writer may be ahead of what the other program has read by its own buffer for sending, and the other one for receiving.
 As on Linux, a program learns of a reset only when it reads or writes, and first gets the bytes that came before.
 
 zactor may lose messages, but keeps their order. So an end that lacks a `Receipt` asks for one, and repeats what had
@@ -10,16 +10,26 @@ not arrived before its question. The end of a stream counts as one byte.
 from __future__ import annotations
 
 import errno
+import math
 from collections import deque
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from zactor.asyncio_actor.addresses import Endpoint, os_error, text_of
-from zactor.asyncio_actor.packets import Accept, Connect, Finish, Receipt, Reset, Segment, StreamPacket, Window
+from zactor.asyncio_actor.packets import (
+    BUFFER_BYTES,
+    Accept,
+    Connect,
+    Finish,
+    Receipt,
+    Reset,
+    Segment,
+    StreamPacket,
+    Window,
+)
 
 if TYPE_CHECKING:
     from zactor.asyncio_actor.network import Network, PeerState
 
-WINDOW_BYTES = 256 << 10
 SEGMENT_BYTES_MAX = 64 << 10
 
 CUT_PERCENT = 25
@@ -30,8 +40,22 @@ ASK_S = 0.5
 
 ASK_S_MAX = 4.0
 
+CONNECT_S_MAX = 127.0
+SEND_S_MAX = 924.0
+"""So long Linux repeats a request for a connection, and data, if the other system is silent. See tcp(7)."""
+
+TIME_WAIT_S = 60.0
+"""The end that closes a connection first keeps its port for so long."""
+
 REFUSAL_S = 0.001
 """How long it takes to learn that a process has ended. Without any time, a loop of attempts would spin."""
+
+
+class Keepalive(NamedTuple):
+    """When a system begins to probe an idle connection, and for how long it goes on without an answer."""
+
+    idle_s: int
+    probing_s: int
 
 
 class Stream:
@@ -44,9 +68,13 @@ class Stream:
         self.own = own
         self.other = other
         self.is_open = False
+        self._is_accepted = False  # the system of a halted process opens a connection, but its actor does not answer
         self.is_reset = False
         self.error = 0  # for the next read or write
-        self.keepalive_s: int | None = None
+        self._keepalive: Keepalive | None = None
+        self._silence: tuple[float, float] | None = None  # its limit and its beginning
+        self._send_bytes = self._receive_bytes = self._peer_receive_bytes = BUFFER_BYTES
+        self.time_wait_until_s = 0.0
         self._is_closed = False
         self._peer_state = network.outside.state_of(peer)  # when the connection was opened
         self._has_peer_ended = False
@@ -76,20 +104,23 @@ class Stream:
         if isinstance(packet, Reset):
             self._take_reset()
             return
-        if not self.is_open:  # any packet stands for an `Accept` that was lost
-            self.is_open = True
+        self._silence = None
+        if not self._is_accepted:  # any packet stands for an `Accept` that was lost
+            self.is_open = self._is_accepted = True
             self._peer_state = self._network.outside.state_of(self.peer)
+            self._network.plan_flush(self)
         if isinstance(packet, Connect):
             self._send(Accept(connection=self.number ^ 1))
         elif isinstance(packet, Window):
             self._read_by_peer = packet.offset
+            self._peer_receive_bytes = packet.room
         elif isinstance(packet, Receipt):
             self._take_receipt(packet)
         elif isinstance(packet, Accept) or packet.offset != self._received:  # a copy, or one after a gap
             return
         elif isinstance(packet, Finish):
             self._has_eof = True
-        elif self._is_closed:
+        elif self._is_closed or (self._is_reading_shut and self._has_written_eof):
             self.break_off()
         else:
             self._incoming += packet.data
@@ -98,6 +129,7 @@ class Stream:
     def _take_receipt(self, receipt: Receipt) -> None:
         self._ask_s = ASK_S
         self._read_by_peer = receipt.read
+        self._peer_receive_bytes = receipt.room
         while self._unconfirmed and self._unconfirmed[0].offset < receipt.received:
             self._unconfirmed.popleft()
         if receipt.is_question:
@@ -109,17 +141,27 @@ class Stream:
             self._forget()
 
     def _send_receipt(self, sent: int, *, is_question: bool) -> None:
-        received = self._received + self._has_eof
-        read = self._received - len(self._incoming)
-        self._send(
-            Receipt(connection=self.number ^ 1, sent=sent, received=received, read=read, is_question=is_question)
+        receipt = Receipt(
+            connection=self.number ^ 1,
+            sent=sent,
+            received=self._received + self._has_eof,
+            read=self._received - len(self._incoming),
+            room=self._receive_bytes,
+            is_question=is_question,
         )
+        self._send(receipt)
+
+    def open(self) -> None:
+        """Begin to open the connection."""
+        self.ask()
+        if self.peer in self._network.down or self._peer_state.halted_ports is not None:
+            self._network.call_later(REFUSAL_S, self._network.check_peer, self.peer)
 
     def ask(self) -> None:
         """Ask the other end to open the connection, or for a receipt."""
         if self.is_reset:
             return
-        if self.is_open:
+        if self._is_accepted:
             self._send_receipt(self._sent + self._has_sent_eof, is_question=True)
         else:
             self._send(Connect(connection=self.number ^ 1, source=text_of(self.own), to=text_of(self.other)))
@@ -132,27 +174,51 @@ class Stream:
 
     def _ask_again(self) -> None:
         self._is_timer_set = False
-        if not self._has_peer_ended and (self._unconfirmed or not self.is_open or not self._room()):
-            self._ask_s = min(2 * self._ask_s, ASK_S_MAX)
-            self.ask()
+        if self.is_reset or self._has_peer_ended or (self._is_accepted and not self._unconfirmed and self._room()):
+            return
+        if self._ask_s == ASK_S_MAX or not self._is_accepted:
+            self.notice(self._network.outside.state_of(self.peer))
+        self._ask_s = min(2 * self._ask_s, ASK_S_MAX)
+        self.ask()
+
+    def _bear_silence(self) -> None:
+        """End the connection if this system has waited for the other one for too long."""
+        limit_s = sum(self._keepalive) if self._keepalive else math.inf
+        if self._unconfirmed or self._outgoing or not self.is_open:
+            limit_s = SEND_S_MAX if self.is_open else CONNECT_S_MAX
+        if self._silence is None or self._silence[0] != limit_s:
+            self._silence = limit_s, self._network.time()
+        elif self._network.time() >= sum(self._silence):
+            self.error = errno.ETIMEDOUT
+            self._forget()
 
     def notice(self, now: PeerState) -> None:
-        """End the connection if a packet of the other system would end it by now."""
+        """Open or end the connection if the other system, or its silence, would have done so by now."""
         before = self._peer_state
-        if not now.is_reachable or self._has_peer_ended:
+        if self._has_peer_ended:
+            return
+        if now.is_heard and now.hears:
+            self._silence = None
+        else:
+            self._bear_silence()
+        if self.is_reset or not now.is_heard:
             return
         if not self.is_open:
-            if not now.life:
+            if now.hears and self.other[1] in (now.halted_ports or ()):
+                self.is_open = True
+                self._peer_state = now
+            elif now.hears and (not now.life or now.halted_ports is not None):
                 self._take_reset()
         elif now.blackouts != before.blackouts:  # its system has said nothing, and resets what comes after its start
             if not now.life:
                 return
             self._peer_state = now
-            if self.keepalive_s is not None:
-                self._network.call_later(self.keepalive_s, self.ask)
+            if self._keepalive is not None:
+                self._network.call_later(self._keepalive.idle_s, self.ask)
         elif now.life != before.life:
             # Linux resets if the process had bytes to read, and else ends the stream. Nobody here knows which it was.
-            if self._is_closed or (self._sent > self._read_by_peer and self._network.rng.randrange(2)):
+            may_have_bytes = self._sent > self._read_by_peer
+            if self._is_closed or not self._is_accepted or (may_have_bytes and self._network.rng.randrange(2)):
                 self._take_reset()
             else:
                 self._has_peer_ended = self._has_eof = True
@@ -167,6 +233,7 @@ class Stream:
             self._take_reset()
 
     def _take_reset(self) -> None:
+        self.time_wait_until_s = 0.0
         self.error = errno.EPIPE if self._has_eof else errno.ECONNRESET if self.is_open else errno.ECONNREFUSED
         self._forget()
 
@@ -176,7 +243,7 @@ class Stream:
 
     def flush(self) -> None:
         """Send the bytes that were written, and then the end of the stream if it has one."""
-        if self.is_reset:
+        if self.is_reset or not self._is_accepted:
             return
         if self._has_peer_ended:
             if self._outgoing or self._is_closed:
@@ -188,6 +255,7 @@ class Stream:
             self._send_segment(size)
         if self._has_written_eof and not self._has_sent_eof:
             self._has_sent_eof = True
+            self.time_wait_until_s = 0.0 if self._has_eof else self._network.time() + TIME_WAIT_S
             self._send_surely(Finish(connection=self.number ^ 1, offset=self._sent))
 
     def _send_segment(self, size: int) -> None:
@@ -208,12 +276,29 @@ class Stream:
         self._network.send(self.peer, packet)
 
     def _room(self) -> int:
-        return self._read_by_peer + WINDOW_BYTES - self._sent - len(self._outgoing)
+        unread = self._sent + len(self._outgoing) - self._read_by_peer
+        return max(0, self._send_bytes + self._peer_receive_bytes - unread)
+
+    def _send_window(self) -> None:
+        self._reported = self._received - len(self._incoming)
+        self._send(Window(connection=self.number ^ 1, offset=self._reported, room=self._receive_bytes))
 
     # --- for the socket
+    def configure(self, send_bytes: int, receive_bytes: int, keepalive: Keepalive | None) -> None:
+        """Take the options of the socket."""
+        self._keepalive = keepalive
+        self._send_bytes = send_bytes
+        if receive_bytes != self._receive_bytes:
+            self._receive_bytes = receive_bytes
+            self._send_window()
+
     def is_connected(self) -> bool:
         """Return whether the connection is open in at least one direction."""
-        return self.is_open and not self.is_reset and not (self._has_eof and self._has_written_eof)
+        return self.is_open and not self.has_ended()
+
+    def has_ended(self) -> bool:
+        """Return whether the connection was refused or reset, or is shut in both directions."""
+        return self.is_reset or (self._has_eof and self._has_written_eof)
 
     def is_readable(self) -> bool:
         """Return whether `read` would not have to wait."""
@@ -246,10 +331,8 @@ class Stream:
         data = bytes(self._incoming[:size])
         if not peeks:
             del self._incoming[:size]
-        read = self._received - len(self._incoming)
-        if read - self._reported >= WINDOW_BYTES // 2 and not self.is_reset:
-            self._reported = read
-            self._send(Window(connection=self.number ^ 1, offset=read))
+        if self._received - len(self._incoming) - self._reported >= self._receive_bytes and not self.is_reset:
+            self._send_window()
         return data
 
     def take_error(self) -> int:
@@ -274,5 +357,5 @@ class Stream:
             self.break_off()
         elif not self.is_reset:
             self._plan_question()
-            if not self._unconfirmed:
+            if self._is_accepted and not self._unconfirmed:
                 self._forget()

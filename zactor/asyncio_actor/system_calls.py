@@ -14,13 +14,16 @@ import select
 import signal
 import socket
 import sys
+import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from types import FrameType
 from typing import Any
 
 from zactor.asyncio_actor.addresses import ANY, LOOPBACK, is_local, literal
 from zactor.asyncio_actor.sockets import blank_socket
-from zactor.sim.escapes import frames_of_program, programs
+from zactor.errors import is_own_file
+from zactor.sim.escapes import frames_of_program, is_of_python, programs
 
 _PROTOCOLS = {socket.SOCK_STREAM: socket.IPPROTO_TCP, socket.SOCK_DGRAM: socket.IPPROTO_UDP, socket.SOCK_RAW: 0}
 
@@ -159,15 +162,24 @@ _SIMULATED: list[tuple[Any, str, Callable[..., Any]]] = [
     (socket, "socketpair", _refuse_pair),
     (select, "select", _select),
     (select, "poll", _Poll),
-    (sys.modules["_signal"], "getsignal", _getsignal),
-    (sys.modules["_signal"], "signal", _signal),
 ]
 
 
-def _switch(real: Callable[..., Any], simulated: Callable[..., Any]) -> Callable[..., Any]:
+def _is_of_program(frame: FrameType) -> bool:
+    return frames_of_program(frame) is not None
+
+
+def _is_not_of_zactor(frame: FrameType) -> bool:
+    """Return whether a call comes from a program, or from a module that it imports."""
+    stack = [each for each, _ in traceback.walk_stack(frame)]
+    callers = (each.f_code.co_filename for each in stack if not is_of_python(each))
+    return programs[-1].base in stack and not is_own_file(next(callers))
+
+
+def _switch(real: Any, simulated: Callable[..., Any], is_meant: Callable[[FrameType], bool]) -> Callable[..., Any]:
     @functools.wraps(real)
     def call(*values: Any, **named: Any) -> Any:
-        if programs and frames_of_program(sys._getframe(1)) is not None:  # noqa: SLF001
+        if programs and is_meant(sys._getframe(1)):  # noqa: SLF001
             return simulated(programs[-1].loop, *values, **named)
         return real(*values, **named)
 
@@ -178,4 +190,7 @@ def _switch(real: Callable[..., Any], simulated: Callable[..., Any]) -> Callable
 def install() -> None:
     """Let programs have the simulated functions from now on."""
     for owner, name, simulated in _SIMULATED:
-        setattr(owner, name, staticmethod(_switch(getattr(owner, name), simulated)))
+        setattr(owner, name, staticmethod(_switch(getattr(owner, name), simulated, _is_of_program)))
+    signals = sys.modules["_signal"]
+    for name, simulated in (("getsignal", _getsignal), ("signal", _signal)):
+        setattr(signals, name, _switch(getattr(signals, name), simulated, _is_not_of_zactor))

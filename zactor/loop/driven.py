@@ -100,6 +100,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
 
     cancellation: ClassVar[type[CancelledError]] = CancelledError
     make_callback: Any = LoopCallback
+    is_eager_in_any_context = False  # a given context may be entered already, and then asyncio raises
     end_generator: Any = None  # a subclass that holds no generators closes the dropped ones in this method
 
     # Most runs never set these, and so pay no memory for them.
@@ -293,8 +294,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
             task.set_name(name)
         _register_task(task)
         self.note_task(task, maker)
-        # A given context may be entered already, and then `Context.run` would raise.
-        if eager_start and context is None and not self.is_unloaded:
+        if eager_start and (context is None or self.is_eager_in_any_context) and not self.is_unloaded:
             self._begin_at_once(task)
         return task
 

@@ -351,7 +351,9 @@ class Nemesis:
             self._launcher.kill(world, f"nemesis: {fault.do}", starts_at_once=fault.at_once)
         self._sim.acted[fault.do] += 1
         if fault.do != "kill":
-            self._sim.blackouts.update(world.process for world in worlds)
+            for world in worlds:
+                world.has_power = False
+                self._sim.blackouts[world.process] += 1
             for machine in dict.fromkeys(self._sim.machines[world.process] for world in worlds):
                 machine.lose_power()
 

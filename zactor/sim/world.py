@@ -257,6 +257,7 @@ class ProcessWorld:
         self.number = number
         self.incarnation = incarnation
         self.up = True
+        self.has_power = True
         # during a pause: the waiting events
         self.missed: list[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
         self.paused_ns = 0  # when it was paused

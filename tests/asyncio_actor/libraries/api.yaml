@@ -4,5 +4,4 @@ nodes:
 sim:
   clients: 1
   for: 20s
-  unexplained: fail
   workload: ./api.py:Client

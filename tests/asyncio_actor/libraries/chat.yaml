@@ -3,5 +3,4 @@ nodes:
   room: {kind: ./chat.py:Room}
 sim:
   strict: true
-  unexplained: fail
   workload: ./chat.py:Guest
