@@ -51,7 +51,8 @@ async def other_tasks_run_during_a_thread(loop):
     seen = []
     for run in (asyncio.to_thread, anyio.to_thread.run_sync):
         loop.call_soon(seen.append, "other")
-        seen.append(await run(str, "thread"))
+        # From Python 3.15 on, the result of a thread that has already ended is there without a wait.
+        seen.append(await run(sum, (1 for _ in range(1_000_000))))
     return seen
 
 

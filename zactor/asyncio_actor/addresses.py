@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import ipaddress
 import os
 import re
@@ -34,6 +35,7 @@ def named_by(host: str, actors: Iterable[str]) -> list[str]:
     return [host] if host in found else sorted(found, key=lambda each: (len(each), each))
 
 
+@functools.lru_cache(maxsize=4096)
 def literal(host: str | None) -> str | None:
     """Return the address that a text spells, or None if the text is a name. Only IPv4 is simulated."""
     host = _ALIASES.get(host or "", host or "")

@@ -13,7 +13,7 @@ import itertools
 import zlib
 from asyncio import selector_events
 from collections.abc import Callable, Iterable
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from socket import SOCK_STREAM, SocketType
 from typing import Any
 
@@ -91,9 +91,9 @@ class _AddressInfo(tuple[Any, ...]):
 class _Watch:
     """The handle of a reader or a writer."""
 
-    def __init__(self, callback: Callable[..., object], values: tuple[Any, ...]) -> None:
+    def __init__(self, callback: Callable[..., object], values: tuple[Any, ...], context: Context | None) -> None:
         self._call: Callable[[], object] | None = functools.partial(callback, *values)
-        self.context = copy_context()
+        self.context = copy_context() if context is None else context
 
     def cancel(self) -> None:
         self._call = None
@@ -169,12 +169,14 @@ class SocketLoop(DrivenLoop):
     def _check_closed(self) -> None:
         """Do nothing, since a program cannot close its loop."""
 
-    def _add_watch(self, writes: bool, file: Any, callback: Callable[..., object], *values: Any) -> _Watch:
+    def _add_watch(
+        self, writes: bool, file: Any, callback: Callable[..., object], *values: Any, context: Context | None = None
+    ) -> _Watch:
         number = system_calls.number_of(file)
         if number not in self.descriptors:
             raise self.refusal("a socket or a pipe of the real system")
         self._remove_watch(writes, number)
-        watch = self._watches[number, writes] = _Watch(callback, values)
+        watch = self._watches[number, writes] = _Watch(callback, values, context)
         self.check_caller()
         return watch
 

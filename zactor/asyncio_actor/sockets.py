@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import errno
 import functools
-import ipaddress
 import operator
 import socket
 import struct
@@ -19,7 +18,10 @@ from zactor.asyncio_actor.ports import OPTIONS, Port
 from zactor.asyncio_actor.streams import Stream
 
 _OPTION_NAMES = {(each.level, getattr(socket, name)): name for name, each in OPTIONS.items() if hasattr(socket, name)}
-_FLAGS = socket.MSG_PEEK | socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0)
+_PEEK = int(socket.MSG_PEEK)  # the arithmetic of an enum is slow
+_DONT_WAIT = int(socket.MSG_DONTWAIT)
+_FLAGS = _PEEK | _DONT_WAIT | int(getattr(socket, "MSG_NOSIGNAL", 0))
+_MULTICAST = range(224, 240)
 _NONBLOCK = getattr(socket, "SOCK_NONBLOCK", 0)
 _REFUSED = ("makefile", "sendfile", "recvmsg", "recvmsg_into", "sendmsg_afalg")
 _Socket: Any = socket.socket
@@ -79,7 +81,7 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
         if flags & ~_FLAGS:
             raise self.loop.refusal(f"the flags {flags:#x} of a socket")
         if not is_ready:
-            if self.timeout != 0 and not flags & socket.MSG_DONTWAIT:
+            if self.timeout != 0 and not flags & _DONT_WAIT:
                 raise self.loop.refusal("a socket that blocks")
             raise os_error(errno.EAGAIN)
 
@@ -93,7 +95,7 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
         if not 0 <= operator.index(address[1]) <= 0xFFFF:
             raise OverflowError("port must be 0-65535.")
         host = self.loop.network.resolve("255.255.255.255" if address[0] == "<broadcast>" else address[0])[0]
-        if host == "255.255.255.255" or ipaddress.IPv4Address(host).is_multicast:
+        if host == "255.255.255.255" or int(host.partition(".")[0]) in _MULTICAST:
             raise self.loop.refusal("a broadcast or multicast")
         return host, address[1]
 
@@ -273,7 +275,7 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
         if size < 0:
             raise ValueError("negative buffersize in recv")
         port = self.port
-        peeks = bool(flags & socket.MSG_PEEK)
+        peeks = bool(flags & _PEEK)
         if self.type == socket.SOCK_STREAM:
             self._check_ready(flags, is_ready=self._stream().is_readable() or not size)
             return self._stream().read(size, peeks=peeks), None

@@ -416,7 +416,8 @@ class _Guard:
             return self._original(*values, **named)
         name = self._name
         is_pure = name in _PURE_WITH and len(values) > _PURE_WITH[name] and values[_PURE_WITH[name]] is not None
-        if self._instead in (CLOCK, CHANCE) and watch.refuses and not is_pure and (place := _place_in_machine()):
+        may_be_of_machine = self._instead in (CLOCK, CHANCE) and watch.refuses and not (is_pure or programs)
+        if may_be_of_machine and (place := _place_in_machine()):
             raise noted_escape(f"{place}: {name}: {_OF_MACHINE}")
         if name in _CLOCK_IDS and (reading := self._stored_time(watch, sys._getframe(1), values)) is not None:
             return reading
@@ -585,7 +586,7 @@ def frames_of_program(frame: FrameType | None) -> list[FrameType] | None:
         if file.startswith(_OWN):
             if not (frames or file.startswith(_OF_LOOPS) or frame.f_code is _Guard.__call__.__code__):
                 return None
-        elif not is_of_python(frame):
+        elif package not in sys.stdlib_module_names and file[:1] != "<":
             frames.append(frame)
         frame = frame.f_back
     return frames
