@@ -99,6 +99,7 @@ def escape_of_work():
         ("select.select([socket.socket(type=socket.SOCK_DGRAM)], [], [])", "a poll that blocks"),
         ("type('Own', (socket.socket,), {})()", "Own, a subclass of socket.socket"),
         ("socket.socket().setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)", "the option"),
+        ("__import__('selectors').DefaultSelector().register(socket.socket(), 1)", "a selector of its own"),
         ("socket.socket().makefile()", "socket.makefile"),
         ("socket.socket(fileno=0)", "a socket of the real system"),
         ("asyncio.get_running_loop().add_reader(0, print)", "a socket or a pipe of the real system"),

@@ -128,23 +128,19 @@ def test_repaired_copies_pass(trial, packages, settings, tmp_path):
     assert (code, "50 seeds: 50 ok\n" in said) == (0, True)
 
 
-@pytest.mark.parametrize("trial", ["chat", "web"])
-def test_websockets_and_aiohttp_answer_under_faults(trial, tmp_path):
-    code, said = trials_for(trial, tmp_path).run(f"sim {trial}.yaml --seeds 1..5")
-
-    assert (code, "5 seeds: 5 ok\n" in said) == (0, True)
-    assert {"cut", "lose", "partition", "kill"} <= set(re.findall("[a-z]+", re.search("\nacted: .*", said)[0]))
-
-
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
-    ("trial", "settings"),
-    [("api", ""), ("api", "--set site.server=hypercorn"), ("coap", ""), ("mail", ""), ("rpc", ""), ("ssh", "")],
+    "trial",
+    [
+        *("api.yaml", "api.yaml --set site.server=hypercorn", "cache.yaml", "chat.yaml", "coap.yaml", "ftp.yaml"),
+        *("mail.yaml", "modbus.yaml", "rpc.yaml", "ssh.yaml", "web.yaml"),
+    ],
 )
-def test_both_ends_of_a_library_answer_under_faults(trial, settings, tmp_path):
-    code, said = trials_for(trial, tmp_path).run(f"sim {trial}.yaml --seed 1 {settings}")
+def test_both_ends_of_a_library_answer_under_faults(trial, tmp_path):
+    code, said = trials_for(trial, tmp_path).run(f"sim {trial} --seeds 1..20 --record off")
 
-    assert (code, said.split()[:3]) == (0, ["seed", "1", "ok"])
+    assert (code, "20 seeds: 20 ok\n" in said) == (0, True)
+    assert {"cut", "lose", "partition", "kill"} <= set(re.findall("[a-z]+", re.search("\nacted: .*", said)[0]))
 
 
 @pytest.mark.parametrize("choose", [min, max])

@@ -7,6 +7,7 @@ import contextlib
 import errno
 import gc
 import importlib
+import os
 import signal
 import socket
 import ssl
@@ -350,6 +351,30 @@ def test_threads_end_in_any_order(hosts):
     assert ended != sorted(ended) == list(range(20))
 
 
+def test_a_thread_begins_before_or_after_its_caller_goes_on(hosts):
+    async def once():
+        items = [1]
+        future = asyncio.get_running_loop().run_in_executor(None, len, items)
+        items.clear()
+        return await future
+
+    async def job(_host):
+        return {await once() for _ in range(20)}
+
+    assert on(hosts, "a", job) == {0, 1}
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_an_escape_in_a_thread_names_the_line_of_its_caller(seed):
+    async def job(_host):
+        await asyncio.to_thread(os.listdir, ".")
+
+    place = f"test_programs.py:{job.__code__.co_firstlineno + 1} uses"
+    with pytest.raises(SimulationEscape, match=place), Simulated(seed) as stage:  # noqa: PT012
+        stage.add("a", Host)
+        on(stage, "a", job)
+
+
 @pytest.mark.parametrize("fixture", ["simulated", "virtual"])
 def test_a_handler_of_a_signal_is_not_that_of_the_simulator(fixture, request, tmp_path, monkeypatch):
     async def job(_host):
@@ -455,6 +480,18 @@ def test_a_wait_of_the_actor_within_the_program_is_refused_with_its_line(hosts):
         await host.sleep(1)
 
     with pytest.raises(SimulationEscape, match=rf"test_programs\.py:{job.__code__.co_firstlineno + 1} uses a Wait"):
+        on(hosts, "a", job)
+
+
+def test_an_exit_in_a_task_ends_the_program_although_it_is_caught(hosts):
+    async def leave():
+        sys.exit(3)
+
+    async def job(_host):
+        with contextlib.suppress(SystemExit):
+            await asyncio.create_task(leave())
+
+    with pytest.raises(ActorFailed, match="SystemExit"):
         on(hosts, "a", job)
 
 

@@ -10,6 +10,9 @@ import socket
 import struct
 import sys
 import types
+import warnings
+from select import poll
+from socket import gethostbyname
 
 import pytest
 
@@ -120,6 +123,25 @@ async def polled(stack):
     return before, poll.poll(0) == [(far.fileno(), select.POLLIN)]
 
 
+async def dropped(stack):
+    near, far = await pair(stack)
+    copy = socket.fromfd(near.fileno(), near.family, near.type)
+    near.close()
+    copy.send(b"a")
+    with warnings.catch_warnings(action="ignore"):
+        del copy
+    loop = asyncio.get_running_loop()
+    return await loop.sock_recv(far, 1), await loop.sock_recv(far, 1)
+
+
+async def imported_by_name(stack):
+    udp = new_socket(stack, socket.SOCK_DGRAM)
+    udp.bind((HERE, 0))
+    polling = poll()
+    polling.register(udp, select.POLLIN)
+    return polling.poll(0), gethostbyname("127.1"), outcome(udp.sendto, b"", (HERE, 0))
+
+
 async def parsed(_stack):
     calls = [(HERE, 80), (HERE, "80", 0, socket.SOCK_DGRAM), (HERE, "http", 0, socket.SOCK_STREAM), ("::1", None)]
     found = [outcome(socket.getaddrinfo, *each, *(0,) * (5 - len(each)), socket.AI_NUMERICHOST) for each in calls]
@@ -127,7 +149,9 @@ async def parsed(_stack):
 
 
 @on_linux
-@pytest.mark.parametrize("program", [unconnected, half_closed, lingering, shared_ports, datagrams, polled, parsed])
+@pytest.mark.parametrize(
+    "program", [unconnected, half_closed, lingering, shared_ports, datagrams, polled, dropped, imported_by_name, parsed]
+)
 def test_a_program_sees_the_same_on_real_sockets(program):
     async def job(_host):
         with contextlib.ExitStack() as stack:

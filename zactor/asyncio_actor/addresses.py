@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import functools
-import ipaddress
 import os
 import re
+import socket
 import zlib
 from collections.abc import Iterable
 from typing import TypeAlias
@@ -40,8 +40,8 @@ def literal(host: str | None) -> str | None:
     """Return the address that a text spells, or None if the text is a name. Only IPv4 is simulated."""
     host = _ALIASES.get(host or "", host or "")
     try:
-        return str(ipaddress.IPv4Address(host))
-    except ValueError:
+        return socket.inet_ntoa(socket.inet_aton(host))
+    except (OSError, ValueError):
         return None
 
 

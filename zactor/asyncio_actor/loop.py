@@ -45,6 +45,9 @@ RECHECKS_MAX = 8
 
 _WAYS_OUT = {
     "TLS": "turn TLS off for the simulation",
+    "sendfile": "write the bytes",
+    "a socket of Unix": "use TCP at 127.0.0.1",
+    "a selector of its own": "use the loop's add_reader",
     "a thread": "use asyncio.to_thread",
     "an event loop of its own": "await the coroutine in `main`, and leave the loop as it is",
 }
@@ -185,6 +188,9 @@ class ProgramLoop(SocketLoop):
 
     def note_error(self, future: Future[Any]) -> None:
         """Remember a task that has failed. `gather` reads the errors of its tasks, so its future stands for them."""
+        if isinstance(future, LoopTask) and isinstance(future.unread_error, SystemExit):
+            self.callback_failed(future.unread_error)
+            return
         is_failed_gather = isinstance(future, NumberedGathering) and isinstance(future.unread_error, Exception)
         if is_failed_gather or isinstance(future, LoopTask):
             self.expect_reading(future)
@@ -192,7 +198,9 @@ class ProgramLoop(SocketLoop):
             self._failed.append(FailedFuture(future, counts=False))
 
     def callback_failed(self, error: BaseException) -> None:
-        """Report an error that has left a callback. As in asyncio, the loop goes on."""
+        """Report an error that has left a callback. As in asyncio, the loop goes on, except after `sys.exit`."""
+        if isinstance(error, SystemExit):
+            self.failure = error  # type: ignore[assignment]
         self._handle({"message": "Exception in callback", "exception": error})
 
     def check_caller(self) -> None:

@@ -162,6 +162,8 @@ class Port:
         """Send a datagram at once."""
         if error := errno.EMSGSIZE if len(data) > DATAGRAM_BYTES_MAX else self.take_error():
             raise os_error(error)
+        if not to[1]:
+            raise os_error(errno.EINVAL)
         own, to = self._way_to(to)
         name = self.network.outside.name_of(data)
         datagram = Datagram(name=name, source=text_of(own), to=text_of(to), data=data, wants_refusal=self.peer == to)

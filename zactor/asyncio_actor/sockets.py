@@ -34,9 +34,9 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
     type = socket.SOCK_STREAM
     proto = 0
     timeout: float | None = None
+    _number = -1
 
     def __init__(self, family: int = -1, type: int = -1, proto: int = -1, fileno: int | None = None) -> None:  # noqa: A002
-        self._number = -1
         self._is_inheritable = False
         self.timeout = socket.getdefaulttimeout()
         if fileno is not None:
@@ -110,6 +110,10 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
 
     def close(self) -> None:
         self.loop.close_descriptor(self.detach())
+
+    def __del__(self) -> None:
+        if self._number >= 0 and self.loop.is_in_run:
+            self.close()
 
     def __exit__(self, *_: object) -> None:
         self.close()

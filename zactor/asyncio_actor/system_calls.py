@@ -1,7 +1,7 @@
 """The functions of `socket`, `select` and `signal` for a program: new sockets, names, polls, and handlers.
 
-`install` replaces them for good, but each other caller than a program gets the real function. A name that was imported
-before, as by `from socket import gethostbyname`, stays real, and so is an escape.
+`install` replaces them for good, also where a module has imported one by its name. Each other caller than a program gets
+the real function.
 """
 
 from __future__ import annotations
@@ -11,13 +11,14 @@ import functools
 import ipaddress
 import os
 import select
+import selectors
 import signal
 import socket
 import sys
 import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from types import FrameType
+from types import FrameType, ModuleType
 from typing import Any
 
 from zactor.asyncio_actor.addresses import ANY, LOOPBACK, is_local, literal
@@ -46,20 +47,26 @@ def getaddrinfo(
             port = socket.getservbyname(port)
         except OSError:
             raise socket.gaierror(socket.EAI_SERVICE, "Servname not supported for ai_socktype") from None
-    found_family = socket.AF_INET
-    try:
-        if ipaddress.ip_address(host).version == 6:
-            found_family = socket.AF_INET6
-        found = [(host, int(port or 0), *((0, 0) if found_family == socket.AF_INET6 else ()))]
-    except ValueError:
-        if flags & socket.AI_NUMERICHOST or not host:
-            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known") from None
-        found = [(each, int(port or 0)) for each in loop.network.resolve(host)]
+    number = int(port or 0) & 0xFFFF
+    found_family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    found: list[tuple[Any, ...]]
+    if found_family == socket.AF_INET6 and _is_ipv6(host):
+        found = [(host, number, 0, 0)]
+    elif not host or (flags & socket.AI_NUMERICHOST and (host == "localhost" or literal(host) is None)):
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+    else:
+        found = [(each, number) for each in loop.network.resolve(host)]
     if family not in (socket.AF_UNSPEC, found_family):
         raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {host} has no address of this family")
     name = host if flags & socket.AI_CANONNAME else ""
     kinds = [each for each in _PROTOCOLS.items() if type in (0, each[0]) and proto in (0, each[1])]
     return [(found_family, *kind, name, address) for address in found for kind in kinds]
+
+
+def _is_ipv6(host: str) -> bool:
+    with suppress(ValueError):
+        return ipaddress.ip_address(host).version == 6
+    return False
 
 
 def getnameinfo(loop: Any, address: Any, flags: int) -> tuple[str, str]:
@@ -91,8 +98,14 @@ def _new_socket(loop: Any, kind: type, /, *_values: object, **_named: object) ->
     return blank_socket(loop)
 
 
-def _refuse_pair(loop: Any, *_values: object, **_named: object) -> None:
-    raise loop.refusal("a socket of Unix")
+def _refuse(what: str, loop: Any, /, *_values: object, **_named: object) -> None:
+    raise loop.refusal(what)
+
+
+def _port_of(loop: Any, file: Any) -> Any:
+    if number_of(file) not in loop.descriptors:
+        raise loop.refusal("a socket or a pipe of the real system")
+    return loop.descriptors[number_of(file)]
 
 
 def number_of(file: Any) -> int:
@@ -102,14 +115,8 @@ def number_of(file: Any) -> int:
 
 def _select(loop: Any, readers: Iterable[Any], writers: Iterable[Any], _: object, timeout: Any = None) -> Any:
     """Return the sockets that are ready now. To wait for one is an escape."""
-
-    def port_of(file: Any) -> Any:
-        if number_of(file) not in loop.descriptors:
-            raise loop.refusal("a socket or a pipe of the real system")
-        return loop.descriptors[number_of(file)]
-
-    readable = [each for each in readers if port_of(each).is_readable()]
-    writable = [each for each in writers if port_of(each).is_writable()]
+    readable = [each for each in readers if _port_of(loop, each).is_readable()]
+    writable = [each for each in writers if _port_of(loop, each).is_writable()]
     if timeout != 0 and not (readable or writable):
         raise loop.refusal("a poll that blocks")
     return readable, writable, []
@@ -159,7 +166,9 @@ _SIMULATED: list[tuple[Any, str, Callable[..., Any]]] = [
     (socket, "gethostbyaddr", _gethostbyaddr),
     (socket, "gethostbyname", lambda loop, host: loop.network.resolve(host)[0]),
     (socket, "gethostbyname_ex", lambda loop, host: (host, [], loop.network.resolve(host))),
-    (socket, "socketpair", _refuse_pair),
+    (socket, "dup", lambda loop, number: loop.new_descriptor(_port_of(loop, number))),
+    (socket, "socketpair", functools.partial(_refuse, "a socket of Unix")),
+    (vars(selectors)["_BaseSelectorImpl"], "register", functools.partial(_refuse, "a selector of its own")),
     (select, "select", _select),
     (select, "poll", _Poll),
 ]
@@ -189,8 +198,16 @@ def _switch(real: Any, simulated: Callable[..., Any], is_meant: Callable[[FrameT
 @functools.cache
 def install() -> None:
     """Let programs have the simulated functions from now on."""
-    for owner, name, simulated in _SIMULATED:
-        setattr(owner, name, staticmethod(_switch(getattr(owner, name), simulated, _is_of_program)))
     signals = sys.modules["_signal"]
     for name, simulated in (("getsignal", _getsignal), ("signal", _signal)):
         setattr(signals, name, _switch(getattr(signals, name), simulated, _is_not_of_zactor))
+    switches = {}
+    for owner, name, function in _SIMULATED:
+        real = getattr(owner, name)
+        switch = _switch(real, function, _is_of_program)
+        setattr(owner, name, switch)
+        if isinstance(owner, ModuleType):
+            switches[id(real)] = switch
+    for module in list(sys.modules.values()):
+        names = vars(module) if type(module) is ModuleType else {}  # a subclass may import on each access
+        names.update({name: switches[id(each)] for name, each in list(names.items()) if id(each) in switches})

@@ -1,6 +1,6 @@
 """The worker threads of a program, which are those of `run_in_executor` and of anyio. No real thread is started.
 
-A function runs at once and in one piece, so an escape finds its caller on the stack. Its result comes after a short
+A function runs in one piece: at once, or as the seed draws just before its result comes. That is after a short
 simulated time, so other tasks run meanwhile.
 """
 
@@ -10,13 +10,16 @@ import asyncio
 import functools
 import random
 import threading
+import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from contextvars import Context
+from types import FunctionType
 from typing import Any
 
 from zactor.loop.tasks import LoopFuture
+from zactor.sim.escapes import is_users_file
 
 THREAD_S_MIN = 0.0001
 THREAD_S_MAX = 0.002
@@ -48,10 +51,16 @@ class WorkerThreads:
         keeps_order = facts.get("_max_workers") == 1
         span_s = THREAD_S_MAX if keeps_order else self._rng.uniform(THREAD_S_MIN, THREAD_S_MAX)
         future: LoopFuture = self._loop.create_future()
-        Context().run(self._work, future, span_s, function, values)
+        if executor is None and self._rng.randrange(2):  # a program may wait for its own executor by `shutdown`
+            late = _from_this_line(function)
+            self._loop.call_later(span_s, self._work, future, 0, late, values, context=Context())
+        else:
+            Context().run(self._work, future, span_s, function, values)
         return future
 
     def _work(self, future: LoopFuture, span_s: float, function: Callable[..., Any], values: tuple[Any, ...]) -> None:
+        if future.cancelled():
+            return
         try:
             with self._as_other_thread():
                 result = function(*values)
@@ -87,6 +96,17 @@ class WorkerThreads:
         finally:
             asyncio._set_running_loop(running)  # noqa: SLF001
             setattr(threading.Condition, "wait", real_wait)  # noqa: B010
+
+
+def _from_this_line(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a function whose call has a frame at the program's current line, so that an escape can name that line."""
+    frames = [each for each, _ in traceback.walk_stack(None) if is_users_file(each.f_code.co_filename)]
+    if not frames:
+        return function
+    code = (lambda call, *values: call(*values)).__code__
+    place = frames[0]
+    code = code.replace(co_filename=place.f_code.co_filename, co_firstlineno=place.f_lineno, co_name="<thread>")
+    return functools.partial(FunctionType(code, place.f_globals), function)
 
 
 @functools.cache

@@ -69,11 +69,13 @@ _OUTSIDE = {
     "a signal of the process": "add_signal_handler remove_signal_handler",
     "an event loop of its own": "run_forever run_until_complete stop close set_task_factory set_exception_handler",
     "a socket": (
-        "getaddrinfo getnameinfo create_connection create_server create_unix_connection create_unix_server start_tls"
-        " connect_accepted_socket create_datagram_endpoint add_reader add_writer remove_reader remove_writer sendfile"
-        " sock_recv sock_recv_into sock_recvfrom sock_recvfrom_into sock_sendall sock_sendto sock_connect sock_accept"
-        " sock_sendfile"
+        "getaddrinfo getnameinfo create_connection create_server connect_accepted_socket create_datagram_endpoint"
+        " add_reader add_writer remove_reader remove_writer sock_recv sock_recv_into sock_recvfrom sock_recvfrom_into"
+        " sock_sendall sock_sendto sock_connect sock_accept"
     ),
+    "a socket of Unix": "create_unix_connection create_unix_server",
+    "TLS": "start_tls",
+    "sendfile": "sendfile sock_sendfile",
 }
 """The methods of a loop that are refused, by the resource to name in the error."""
 

@@ -2,6 +2,7 @@ name: ftp
 nodes:
   site: {kind: ./ftp.py:Site}
 sim:
-  clients: 1
+  clients: 2
   for: 20s
+  allow: [ConnectionResetError]  # the server leaves it unread if both connections of a transfer are reset
   workload: ./ftp.py:Client
