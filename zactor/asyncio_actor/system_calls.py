@@ -1,7 +1,7 @@
 """The functions of `socket`, `select` and `signal` for a program: new sockets, names, polls, and handlers.
 
-`install` replaces them for good, also where a module has imported one by its name. Each other caller than a program gets
-the real function.
+`install` replaces them for good, also where a module has imported one by its name. Each other caller than a program
+gets the real function.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ PLACES = {
     ),
     ("zactor", "zactor"): "actor backoff context declarations errors message supervision table topics units world",
     ("zactor.account", "zactor.account"): "expectations troubles witness",
-    ("zactor.asyncio_actor", "zactor.asyncio_actor"): "actor network packets socket_loop",
+    ("zactor.asyncio_actor", "zactor.asyncio_actor"): "actor network packets ports socket_loop streams",
     ("zactor.classes", "zactor.classes"): "constructors handlers method_messages",
     ("zactor.cli", "zactor.cli"): (
         "api asking client common exportfiles flags invocation log_listing markdown node_reports prometheus"
