@@ -26,7 +26,8 @@ FORMAT = 1
 """The version of the format; other versions are refused. Readers ignore new fields of the head without a new number."""
 
 BATCH_SIZE = 1 << 20
-"""The bytes of keys and values after which `put_all` begins a new transaction."""
+BATCH_COUNT = 16 * op.STEPS_MAX
+"""The bytes and the number of the items that `put_all` sends before it waits. Their transactions share syncs."""
 
 LINE_SIZE_MAX = 4 << 20
 """The most bytes of a line. The largest key and value take 1.5 MiB in base64."""
@@ -113,15 +114,16 @@ def _checked(head: FirstLine, name: str) -> FirstLine:
 
 
 async def put_all(client: KvClient, items: list[ExportLine]) -> None:
-    """Put the items of a saved store, in transactions of up to `STEPS_MAX` puts. The whole is not atomic."""
-    puts: dict[bytes, op.Put] = {}
+    """Put the items of a saved store, several transactions at once. The whole is not atomic."""
+    values = {item.key: item.value for item in items}  # each key once, since transactions may overtake each other
+    puts: list[op.Put] = []
     size = 0
-    for item in items:
-        if len(puts) == op.STEPS_MAX or size > BATCH_SIZE or item.key in puts:
-            await client.transaction(success=tuple(puts.values()))
-            puts = {}
+    for number, (key, value) in enumerate(values.items(), 1):
+        puts.append(op.Put(key, value))
+        size += len(key) + len(value)
+        if len(puts) == BATCH_COUNT or size > BATCH_SIZE or number == len(values):
+            starts = range(0, len(puts), op.STEPS_MAX)
+            for answer in [client.transaction(success=puts[start : start + op.STEPS_MAX]) for start in starts]:
+                await answer
+            puts = []
             size = 0
-        puts[item.key] = op.Put(item.key, item.value)
-        size += len(item.key) + len(item.value)
-    if puts:
-        await client.transaction(success=tuple(puts.values()))

@@ -27,6 +27,17 @@ def test_an_empty_store_is_restored_without_a_request_and_blank_lines_are_skippe
         export.read([b'{"zactor_kv":2,"revision":0,"keys":0}'], "file")
 
 
+def test_the_transactions_of_a_restore_share_their_requests() -> None:
+    caller = DirectCaller()
+    items = [export.ExportLine(b"%d" % number, b"v") for number in range(2 * export.BATCH_COUNT + 1)]
+    run(export.put_all(caller.client, items[:1]))  # opens the session
+
+    run(export.put_all(caller.client, items))
+
+    assert {each.sequence: len(each.bodies) for each in caller.asked[2:]} == {2: 16, 3: 16, 4: 1}
+    assert len(caller.machine.store.items.by_key) == len(items)
+
+
 @pytest.mark.parametrize(
     ("level", "read", "arguments"),
     [("linearizable", "get", 1), ("session", "get_session", 1), ("bounded", "get_bounded", 2)],

@@ -141,7 +141,7 @@ def test_a_saved_store_is_put_back_in_transactions_that_the_store_takes(monkeypa
     run(export.put_all(caller.client, export.read(lines, "file")))
 
     assert {key: item.value for key, item in caller.machine.store.items.by_key.items()} == dict(pairs)
-    assert len(caller.machine.batches) == 4
+    assert len(caller.machine.batches) == 3
 
 
 def test_a_saved_store_that_is_not_whole_or_does_not_fit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
