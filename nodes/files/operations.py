@@ -867,6 +867,12 @@ class GetPinned(msgspec.Struct, frozen=True, array_like=True, tag="pinned"):
     reads_ranges: bool = False  # as in `Pin`
 
 
+class GetSmall(msgspec.Struct, frozen=True, array_like=True, tag="small"):
+    """Look up the only chunk of each of these versions of files. Answer: `SmallChunks`."""
+
+    inodes: Annotated[tuple[Inode, ...], msgspec.Meta(max_length=PAGE_SIZE_MAX)]
+
+
 class GetUsage(msgspec.Struct, frozen=True, array_like=True, tag="usage"):
     """Ask how many bytes of content are stored. Answer: `Usage`."""
 
@@ -937,7 +943,8 @@ class GetDated(msgspec.Struct, frozen=True, array_like=True, tag="dated"):
 
 StateQuestion: TypeAlias = (
     GetStat | GetContent | GetPage | GetKeys | GetSpace | GetProblems | GetPinned | GetUsage | GetShares | GetSnapshots
-)
+    | GetSmall
+)  # fmt: skip
 IdQuestion: TypeAlias = GetEntry | GetWay | GetEntries | GetFile | GetLock
 Question: TypeAlias = StateQuestion | IdQuestion | GetDated
 
@@ -947,6 +954,12 @@ class Page(msgspec.Struct, frozen=True, array_like=True, tag="page"):
 
     items: tuple[Stat, ...]
     more: bool
+
+
+class SmallChunks(msgspec.Struct, frozen=True, array_like=True, tag="small"):
+    """The answer to `GetSmall`, by inode. It leaves out each version that has gone, or is not just one chunk."""
+
+    chunks: dict[int, Chunk]
 
 
 class Way(msgspec.Struct, frozen=True, array_like=True, tag="way"):
@@ -1066,7 +1079,8 @@ class Snapshots(msgspec.Struct, frozen=True, array_like=True, tag="snapshots"):
 
 Answer: TypeAlias = (
     Stat | Content | Page | Space | Problems | Dated | Usage | Shares | Snapshots | Found | Way | Entries | LockState
-)
+    | SmallChunks
+)  # fmt: skip
 
 decode_operations = decoder(tuple[Operation, ...])
 decode_outcomes = decoder(tuple[Outcome, ...])

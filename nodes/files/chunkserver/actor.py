@@ -339,6 +339,8 @@ class FileServer(Actor):
                 f"or they exceed {READ_SIZE} bytes in total; read each chunk with `ReadChunk`"
             )
         contents = await self._store.segments.contents(locations)
+        if message.only_checksums:
+            return Piece(b"", tuple([locations[chunk].crc for chunk in message.chunks]))
         return Piece(b"".join([contents[chunk] for chunk in message.chunks]), ())
 
     @on(interleave=True)

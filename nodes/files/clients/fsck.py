@@ -9,15 +9,17 @@ has a problem, so that each name is listed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Container, Iterator
+from collections import Counter
+from collections.abc import AsyncIterator, Iterable, Iterator
 
 import msgspec
 
 from zactor.errors import Failure
 
 from ..messages import IsAFolder, NotAFolder, NotFound
-from ..operations import Chunk, Content, Space
-from .client import FilesClient
+from ..operations import Chunk, Content, Space, Stat
+from .batches import BATCH_COUNT, BatchReader, by_server
+from .client import FilesClient, IdClient
 from .trees import walk
 
 AT_ONCE = 16
@@ -74,55 +76,71 @@ async def examine(files: FilesClient, content: Content, *, verify: bool = False)
 
 
 async def check(files: FilesClient, path: str, *, verify: bool = False) -> AsyncIterator[CheckReport]:
-    """Check all files below a path, and yield a report for every `AT_ONCE` files. `verify` reads every copy.
+    """Check all files below a path, and yield a report now and then. `verify` reads every copy.
 
     A check of the root includes the snapshots.
     """
     space = await files.space()
+    metadata = IdClient(files).metadata
+    reader = BatchReader(metadata.transfers)
     seen: dict[int, bool] = {}
     linked: set[int] = set()  # the ids of the files with several names that were found so far
-    further_names: set[str] = set()  # the paths in the batch that lead to one of those again
-    batch: list[str] = []
+    async for batch in _files_below(files, path):
+        chunks = await metadata.small_chunks(stat for _, stat in batch)
+        report = await _check_small(reader, chunks.values(), space, verify, seen)
+        unproven = []
+        for where, stat in batch:
+            count = 0 if stat.id in linked else 1
+            if stat.links > 1:
+                linked.add(stat.id)
+            if not stat.size or (stat.inode in chunks and seen.get(chunks[stat.inode].chunk)):
+                report.files += count
+            else:
+                unproven.append((where, count))
+        yield report
+        for start in range(0, len(unproven), AT_ONCE):
+            checks = [_check_file(files, *each, space, verify, seen) for each in unproven[start : start + AT_ONCE]]
+            for report in await asyncio.gather(*checks):
+                yield report
+
+
+async def _files_below(files: FilesClient, path: str) -> AsyncIterator[list[tuple[str, Stat]]]:
+    """Yield the path and the `Stat` of each file that a check of `path` covers, in batches."""
+    batch = []
     tops = [path, *(each.path for each in await files.snapshots() if each.is_complete)] if path == "/" else [path]
     for top in tops:
         try:
             async for where, stat in walk(files, top):
                 if stat.kind == "file":
-                    batch.append(where)
-                    if stat.id in linked:
-                        further_names.add(where)
-                    elif stat.links > 1:
-                        linked.add(stat.id)
-                if len(batch) == AT_ONCE:
-                    yield await _check_files(files, batch, space, verify, seen, further_names)
+                    batch.append((where, stat))
+                if len(batch) == BATCH_COUNT:
+                    yield batch
                     batch = []
-                    further_names.clear()
         except NotFound:
             if top == path:  # any other is a snapshot that was removed meanwhile
                 raise
-    yield await _check_files(files, batch, space, verify, seen, further_names)
+    yield batch
 
 
-async def _check_files(
-    files: FilesClient,
-    paths: list[str],
-    space: Space,
-    verify: bool,
-    seen: dict[int, bool],
-    uncounted: Container[str] = (),
+async def _check_small(
+    reader: BatchReader, chunks: Iterable[Chunk], space: Space, verify: bool, seen: dict[int, bool]
 ) -> CheckReport:
-    report = CheckReport()
-    reports = await asyncio.gather(*(_check_file(files, path, space, verify, seen) for path in paths))
-    for path, found in zip(paths, reports, strict=True):
-        if path in uncounted:
-            found.files = 0
-        report.add(found)
-    return report
+    """Check new small chunks in batches. Count those without a problem, and enter only those into `seen`."""
+    up = {server.server for server in space.servers if server.is_up}
+    new = {chunk.chunk: chunk for chunk in chunks if chunk.chunk not in seen and up.issuperset(chunk.servers)}
+    right: Counter[int] = Counter()
+    for server, batch in by_server(new.values()):
+        right.update((await reader.read_from(server, batch, only_checksums=not verify)).keys())
+    sound = [number for number, count in right.items() if count == len(new[number].servers) >= space.copies]
+    seen.update(dict.fromkeys(sound, True))
+    return CheckReport(chunks=len(sound), copies=sum(right[number] for number in sound))
 
 
-async def _check_file(files: FilesClient, path: str, space: Space, verify: bool, seen: dict[int, bool]) -> CheckReport:
-    """Check one file. `seen` has each chunk that was checked so far, and whether the chunk was without a problem."""
-    report = CheckReport(files=1)
+async def _check_file(
+    files: FilesClient, path: str, count: int, space: Space, verify: bool, seen: dict[int, bool]
+) -> CheckReport:
+    """Check one file, which counts `count` times. `seen` has each checked chunk, and whether it had no problem."""
+    report = CheckReport(files=count)
     try:
         content = await files.content(path)
     except GONE:

@@ -52,7 +52,7 @@ OWN_BITS = stat.S_IRUSR | stat.S_IWUSR
 
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
-_unfinished: set[Path] = set()
+_unfinished: set[str] = set()
 """The temporary files that `whole_file` is writing, except those kept for `--resume`. A signal removes them."""
 
 
@@ -226,17 +226,18 @@ def link_locally(path: str, target: str) -> None:
 
 
 @contextmanager
-def whole_file(path: Path, mode: int = 0o666, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
-    """Open a local file for writing, so that the file appears at `path` only if the `with` block succeeds.
+def whole_file(name: str | Path, mode: int = 0o666, *, keep_part: bool = False) -> Iterator[IO[bytes]]:
+    """Open a local file for writing, so that the file appears at `name` only if the `with` block succeeds.
 
-    The block writes to a hidden temporary file beside `path`, which is removed after a failure. With `keep_part` the
-    temporary file is `part_of(path)`: it stays after a failure, and the next attempt appends to it.
+    The block writes to a hidden temporary file beside `name`, which is removed after a failure. With `keep_part` the
+    temporary file is `part_of(name)`: it stays after a failure, and the next attempt appends to it.
 
-    A link at `path` stays, and the link's target is replaced. As with cp(1), a replaced file keeps its mode, owner and
+    A link at `name` stays, and the link's target is replaced. As with cp(1), a replaced file keeps its mode, owner and
     extended attributes, and a new file gets `mode` less the umask. Raises OSError.
     """
-    path, replaced = _replaced_file(path)
-    part = part_of(path) if keep_part else path.with_name(f".{secrets.token_hex(8)}.part")
+    path, replaced = _replaced_file(os.fspath(name))  # texts, since `Path` costs a small file a fifth of its time
+    hidden = part_of(Path(path)).name if keep_part else f".{secrets.token_hex(8)}.part"
+    part = path[: path.rfind("/") + 1] + hidden
     if not keep_part:
         _unfinished.add(part)
     wanted = (mode if replaced is None else replaced.st_mode) & 0o777
@@ -245,7 +246,7 @@ def whole_file(path: Path, mode: int = 0o666, *, keep_part: bool = False) -> Ite
         file = open(part, "ab" if keep_part else "xb", opener=partial(os.open, mode=first))  # noqa: SIM115
     except OSError as error:
         _unfinished.discard(part)
-        error.filename = str(path)  # the user does not know the temporary name
+        error.filename = path  # the user does not know the temporary name
         raise
     try:
         with file:
@@ -253,16 +254,16 @@ def whole_file(path: Path, mode: int = 0o666, *, keep_part: bool = False) -> Ite
             file.flush()
             with suppress(OSError):  # some file systems have no modes
                 if replaced is not None:
-                    _take_rights(path, replaced, file.fileno())
+                    _take_rights(Path(path), replaced, file.fileno())
                 elif wanted & OWN_BITS != OWN_BITS:
                     os.fchmod(file.fileno(), os.fstat(file.fileno()).st_mode & wanted)
         os.replace(part, path)
     except BaseException as error:
         if isinstance(error, OSError) and error.errno in _NO_SPACE and not error.filename:
-            error.filename = str(path)
+            error.filename = path
         if not keep_part:
             with suppress(FileNotFoundError):  # an interrupt came just after the rename
-                part.unlink()
+                os.unlink(part)
         raise
     finally:
         _unfinished.discard(part)
@@ -285,17 +286,17 @@ def make_local_folder(path: str, mode: int) -> bool:
     return is_new
 
 
-def _replaced_file(path: Path) -> tuple[Path, os.stat_result | None]:
+def _replaced_file(path: str) -> tuple[str, os.stat_result | None]:
     """Return the path that a write to `path` replaces, behind any link, and its status if it exists."""
     try:
         status = os.lstat(path)
     except FileNotFoundError:
         return path, None
     if stat.S_ISLNK(status.st_mode):
-        path = Path(os.path.realpath(path, strict=True))
+        path = os.path.realpath(path, strict=True)
         status = os.stat(path)
     if stat.S_ISDIR(status.st_mode):
-        raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
+        raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)
     return path, status
 
 
@@ -306,7 +307,7 @@ def no_parts_after_signals() -> Iterator[None]:
     def end(number: int, _frame: object) -> None:
         for part in list(_unfinished):
             with suppress(OSError):
-                part.unlink()
+                os.unlink(part)
         signal.signal(number, signal.SIG_DFL)
         signal.raise_signal(number)
 

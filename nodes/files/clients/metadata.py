@@ -17,8 +17,9 @@ from zactor.message import Ref, decoder, encode
 from zactor.replication.client import Caller, RetryBudget, SessionClient, forget
 from zactor.replication.messages import Level
 
+from ..chunks import file_checksum
 from ..escaping import spelled, unspell, unspelled
-from ..messages import LeaseExpired, NoRoom, NotUpgraded
+from ..messages import SMALL_SIZE_MAX, LeaseExpired, NoRoom, NotUpgraded
 from ..metaserver.health import ASK_HEALTH, Health, decode_health
 from ..metaserver.reclaiming import ASK_ROOM
 from ..metaserver.upgrading import ASK_FORMAT, ASK_IDS, ASK_SHARING
@@ -32,6 +33,7 @@ from ..operations import (
     Attributes,
     Begin,
     Begun,
+    Chunk,
     Commit,
     Compose,
     Content,
@@ -42,6 +44,7 @@ from ..operations import (
     GetContent,
     GetDated,
     GetKeys,
+    GetSmall,
     GetSpace,
     Operation,
     Outcome,
@@ -50,7 +53,9 @@ from ..operations import (
     Question,
     Rechain,
     SealedChunk,
+    SmallChunks,
     Space,
+    Stat,
     Unpin,
     Where,
     decode_answer,
@@ -220,6 +225,18 @@ class MetadataClient:
     async def content(self, path: str) -> Content:
         """Return the `Stat` of a file and the list of its chunks with their servers, but no bytes."""
         return await self.query(GetContent(path, reads_ranges=True), Content)
+
+    async def small_chunks(self, files: Iterable[Stat]) -> dict[int, Chunk]:
+        """Return the only chunk of each listed version, by inode. Any version may be missing from the result."""
+        listed = {stat.inode: stat.checksum for stat in files if 0 < stat.size <= SMALL_SIZE_MAX}
+        try:
+            found = (await self.query(GetSmall(tuple(listed)), SmallChunks)).chunks if listed else {}
+        except Refused as error:
+            if type(error) is not Refused:
+                raise
+            return {}  # a server of 0.9.0 does not know this query
+        # After a restore of the file system, a listed inode may belong to another file.
+        return {inode: chunk for inode, chunk in found.items() if file_checksum((chunk.crc,)) == listed[inode]}
 
     async def health(self) -> Health:
         """Ask the leader for the states of the file servers and for missing copies."""

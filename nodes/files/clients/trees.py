@@ -1,8 +1,8 @@
 """Operations on whole folders, for programs with asyncio: walk, remove, copy, put and get.
 
-`plans` decides which source goes where, and this module carries the plan out. It transfers 16 small files at a time,
-since a small file mostly waits for round trips, and 2 large files, which fill the network. The failure of one file goes
-into the report, and does not stop the other files. With `resume`, files that have the same content already are skipped.
+`plans` decides which source goes where, and this module carries the plan out. A get first takes the files of up to
+64 KiB, in batches. Other files go 16 at a time, or 2 large ones, which fill the network. The failure of one file goes
+into the report, and does not stop the others. With `resume`, files that have the same content already are skipped.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ import errno
 import io
 import os
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from typing import IO, Self, TypeAlias
 
@@ -27,9 +28,10 @@ from ..chunks import block_checksums, seal_crc
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotAFolder, NotFound, NotUpgraded
 from ..operations import Denied, MakeLink, Remove, Rename, Stat
 from ..paths import join as join
-from .client import FilesClient
+from .batches import BatchReader, in_batches
+from .client import FilesClient, IdClient
 from .localfiles import LocalSide, link_locally, make_local_folder, part_of, whole_file
-from .metadata import raise_if_denied, refusal
+from .metadata import MetadataClient, raise_if_denied, refusal
 from .plans import (
     LocalStat,
     RefusedStep,
@@ -43,6 +45,9 @@ from .plans import (
 )
 from .reader import CheckedSpan
 from .upload import Progress
+
+BATCH_SIZE = 4 << 20
+"""The most bytes of the files in a batch, which are all in memory."""
 
 SMALL_AT_ONCE = 16
 LARGE_AT_ONCE = 2
@@ -216,7 +221,7 @@ async def get_planned(
     made: list[TransferStep] = []
 
     def make_folder(step: TransferStep) -> None:
-        if make_local_folder(step.target, step.found.mode):
+        if make_local_folder(step.target, step.found.mode) and step.found.mode & 0o700 != 0o700:
             made.append(step)
 
     def close_folder(step: TransferStep) -> None:
@@ -230,12 +235,21 @@ async def get_planned(
                 await pool.run_now(step.source, asyncio.to_thread(make_folder, step))
             elif step.found.kind == "link":
                 await pool.run_now(step.source, asyncio.to_thread(link_locally, step.target, step.found.target))
-            else:
+        metadata = IdClient(files).metadata
+        batched = [] if resume else filter(_is_small, plan.steps)
+        fetch = partial(_get_batch, metadata, BatchReader(metadata.transfers))
+        ended = await pool.run_batches(batched, fetch, attrgetter("source"))
+        for step in plan.steps:
+            if step.found.kind == "file" and step.number not in ended:
                 await pool.start(step.source, step.found.size, partial(_get_step, files, step, pool, resume=resume))
         report = await pool.finish()
         for step in reversed(made):  # the owner's rights go last, since a read-only folder would take no files
             await pool.run_now(step.target, asyncio.to_thread(close_folder, step))
         return report
+
+
+def _is_small(step: TransferStep) -> bool:
+    return step.found.kind == "file" and step.found.size <= SMALL_SIZE_MAX
 
 
 async def _plan(sources: TransferSide, targets: TransferSide, source: str, target: str) -> TransferPlan:
@@ -338,6 +352,27 @@ class _TransferPool:
         except Exception as error:  # any error belongs to this path, and must not stop the others
             self.note_failure(path, error)
 
+    async def run_batches(
+        self,
+        steps: Iterable[TransferStep],
+        transfer: Callable[[list[TransferStep]], Awaitable[dict[int, int]]],
+        path_of: Callable[[TransferStep], str],
+    ) -> set[int]:
+        """Transfer steps in batches (`batches.py`). Return the numbers of the steps that are done, or have failed."""
+        ended: set[int] = set()
+        for batch in in_batches(steps, attrgetter("found.size"), BATCH_SIZE):
+            try:
+                sizes = await transfer(batch)
+            except Failure as error:  # of the metadata server; a second attempt might make a change twice
+                self._report.problems += [PathProblem(path_of(step), error) for step in batch]
+                ended.update(step.number for step in batch)
+                continue
+            ended.update(sizes)
+            self._report.files += sum(1 for step in batch if step.number in sizes and step.found.kind == "file")
+            self._report.bytes += sum(sizes.values())
+            self._show_progress()
+        return ended
+
     async def finish(self) -> TreeReport:
         """Wait for all transfers in flight, and return the report."""
         if self._tasks:
@@ -404,6 +439,22 @@ async def _is_stored(files: FilesClient, local: Path, path: str) -> bool:
     except Failure:
         return False
     return await asyncio.to_thread(_has_content, local, stat.size, spans)
+
+
+async def _get_batch(metadata: MetadataClient, reader: BatchReader, steps: Sequence[TransferStep]) -> dict[int, int]:
+    """Fetch small files in the versions that the plan has found. Return the sizes of those fetched, by step."""
+    stats = [step.found for step in steps if isinstance(step.found, Stat)]
+    chunks = await metadata.small_chunks(stats)
+    contents = await reader.read(chunks.values())
+    sizes = {}
+    for step, stat in zip(steps, stats, strict=True):
+        content = contents.get(chunks[stat.inode].chunk, b"") if stat.inode in chunks else b""
+        if len(content) == stat.size and not (step.replaces and is_no_file(Path(step.target))):
+            with suppress(OSError):
+                with whole_file(step.target, stat.mode) as file:
+                    file.write(content)
+                sizes[step.number] = stat.size
+    return sizes
 
 
 async def _get_step(files: FilesClient, step: TransferStep, pool: _TransferPool, *, resume: bool) -> bool:

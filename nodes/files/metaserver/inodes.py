@@ -92,6 +92,16 @@ class Inodes:
             raise NotFound(f"version {inode} of the file no longer exists")
         return self._content(name, inode, file, reads_ranges)
 
+    def only_chunks(self, inodes: Iterable[int]) -> op.SmallChunks:
+        """Return the chunk of each of these files that is just one whole chunk."""
+        found = {}
+        for inode in inodes:
+            file = self.file(inode)
+            pieces = [] if file is None or isinstance(file, RangedFileInode) else self.pieces(inode, file)
+            if len(pieces) == 1:
+                found[inode] = self.chunk(*pieces[0])
+        return op.SmallChunks(found)
+
     def _content(self, name: bytes, inode: int, file: FileInode, reads_ranges: bool) -> op.Content:
         """Return the content of a file. Refuse a client that would take the chunks of its ranges for the file."""
         stat = self._tree.stat(name, inode)

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from nodes.files.chunks import bad_block, block_checksums, pack_checksums, seal_crc
+from nodes.files.chunks import bad_block, block_checksums, content_crc, pack_checksums, seal_crc
 from nodes.files.messages import (
     BLOCK_SIZE,
     BadFrame,
@@ -21,6 +21,7 @@ from nodes.files.messages import (
     Piece,
     ReadChecksums,
     ReadChunk,
+    ReadSmall,
     ReopenChunk,
     SealChunk,
     StaleVersion,
@@ -226,6 +227,10 @@ class Cluster(AskSoon):
                 return server.reopen(message)
             case ReadChunk():
                 return server.read(message)
+            case ReadSmall(only_checksums=True):
+                return Piece(b"", tuple(content_crc(server.find(chunk)) for chunk in message.chunks))
+            case ReadSmall():
+                return Piece(b"".join(map(server.find, message.chunks)), ())
             case ReadChecksums(chunk=chunk):
                 return pack_checksums(block_checksums(server.find(chunk)))
             case CopyChunk():

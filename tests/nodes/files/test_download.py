@@ -19,7 +19,17 @@ from nodes.files.clients.download import Download, ReadState
 from nodes.files.clients.layout import FileLayout
 from nodes.files.clients.splicing_user import TrialSplice
 from nodes.files.clients.transfers import Transfer, TransferWatch
-from nodes.files.messages import BLOCK_SIZE, HOLE, READ_SIZE, FileRange, Piece, ReadChecksums, ReadChunk, Replaced
+from nodes.files.messages import (
+    BLOCK_SIZE,
+    HOLE,
+    READ_SIZE,
+    FileRange,
+    Piece,
+    ReadChecksums,
+    ReadChunk,
+    ReadSmall,
+    Replaced,
+)
 from tests.nodes.files.test_upload import SESSION_SHIFTS, end_sessions
 from tests.nodes.files.timed import BYTES, CHUNK, NEVER_S, TimedCluster, elapsed_s, timed
 from zactor.errors import AskTimeout, Corrupt, Refused
@@ -361,11 +371,11 @@ async def test_a_check_counts_no_link_and_reads_the_blocks_only_to_verify(verify
     await cluster.files.symlink("/link", "a")
 
     def damage(_server: str, message: Any) -> None:
-        if isinstance(message, ReadChunk):
+        if isinstance(message, ReadChunk) or (isinstance(message, ReadSmall) and not message.only_checksums):
             raise Corrupt("block 0 is damaged")
 
     cluster.before = damage
-    (report,) = [each async for each in fsck.check(cluster.files, "/", verify=verify)]
+    report = await cluster.checked(verify=verify)
 
     assert (report.files, report.chunks, report.copies, len(report.problems)) == (1, 1, 1, problems)
 
@@ -377,7 +387,7 @@ async def test_a_check_asks_for_several_chunks_at_once_but_reads_only_one(verify
     cluster = TimedCluster()
     await cluster.files.put(BYTES[: 3 * CHUNK], "/a")
 
-    (report,) = [each async for each in fsck.check(cluster.files, "/", verify=verify)]
+    report = await cluster.checked(verify=verify)
 
     assert (report.chunks, report.problems, cluster.most_at_once[kind]) == (3, [], at_once)
 

@@ -289,7 +289,7 @@ async def test_du_and_fsck_count_a_file_once(m) -> None:
 
     total = 5 + len(LARGE)
     assert sizes == [("/t/a", 5, 5), ("/t/b", total, total), ("/t", total, total)]
-    assert [(each.files, each.problems) for each in reports] == [(3, [])]
+    assert (sum(each.files for each in reports), any(each.problems for each in reports)) == (3, False)
     stat = await m.files.stat("/t/b/small")
     assert (cli_output.json_of(stat)["links"], cli_output.card(stat)[-1]) == (3, "links     3")
     single = await m.files.create("/single")

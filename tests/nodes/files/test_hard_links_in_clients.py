@@ -98,7 +98,7 @@ async def test_only_the_records_of_extended_attributes_become_such_also_for_the_
 # --- trees
 @with_mounts
 async def test_a_check_counts_a_file_once_whose_names_are_in_different_reports(m, monkeypatch) -> None:
-    monkeypatch.setattr(fsck, "AT_ONCE", 2)
+    monkeypatch.setattr(fsck, "BATCH_COUNT", 2)
     for name in "ac":
         await m.files.put(b"one", f"/{name}")
     for name in "bde":

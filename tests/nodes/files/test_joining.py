@@ -6,6 +6,7 @@ import pytest
 
 from nodes.files.chunks import content_crc
 from nodes.files.chunkserver import actor, joining, segmentstore
+from nodes.files.clients import batches as reading
 from nodes.files.messages import (
     READ_SIZE,
     SMALL_SIZE_MAX,
@@ -88,10 +89,10 @@ def test_a_source_that_is_not_what_the_namespace_has_is_taken_from_another_serve
 
 @pytest.mark.parametrize("holders", [(B, A), (C, B)])
 def test_small_sources_are_read_in_full_batches_and_from_the_server_itself_if_it_has_them(monkeypatch, holders) -> None:
-    monkeypatch.setattr(joining, "SMALL_SIZE_MAX", 9)
-    for module in (actor, joining):
+    monkeypatch.setattr(reading, "SMALL_SIZE_MAX", 9)
+    for module in (actor, reading):
         monkeypatch.setattr(module, "READ_SIZE", 10)
-    monkeypatch.setattr(joining, "ReadSmall", lambda chunks: batches.append(chunks) or ReadSmall(chunks=chunks))
+    monkeypatch.setattr(reading, "ReadSmall", lambda chunks, **_: batches.append(chunks) or ReadSmall(chunks=chunks))
     monkeypatch.setattr(joining, "Download", None)  # no source is read alone
     batches: list[tuple[int, ...]] = []
     stage = Stage()
@@ -103,9 +104,18 @@ def test_small_sources_are_read_in_full_batches_and_from_the_server_itself_if_it
     assert (crc, list(map(len, batches))) == (content_crc(b"aaaaabbbbbcddddddddde"), [2, 2, 1])
 
 
+def test_a_read_of_only_checksums_sends_no_content() -> None:
+    stage = Stage()
+    sources = stored(stage, [b"a", b"b"], A)
+
+    piece = stage.ask(A, ReadSmall(chunks=tuple(each.chunk for each in sources), only_checksums=True))
+
+    assert (piece.content, piece.checksums) == (b"", (content_crc(b"a"), content_crc(b"b")))
+
+
 def test_a_server_that_has_failed_a_batch_is_asked_for_no_other(monkeypatch) -> None:
-    monkeypatch.setattr(joining, "READ_SIZE", 1)
-    monkeypatch.setattr(joining, "ReadSmall", lambda chunks: batches.append(chunks) or ReadSmall(chunks=chunks))
+    monkeypatch.setattr(reading, "READ_SIZE", 1)
+    monkeypatch.setattr(reading, "ReadSmall", lambda chunks, **_: batches.append(chunks) or ReadSmall(chunks=chunks))
     batches: list[tuple[int, ...]] = []
     stage = Stage()
     sources = stored(stage, [b"a", b"b"], B, C)

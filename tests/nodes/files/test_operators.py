@@ -261,7 +261,7 @@ def test_a_check_ends_when_the_metadata_is_out_of_reach() -> None:
             raise Unavailable("nobody leads")
 
     with pytest.raises(Unavailable):
-        asyncio.run(fsck._check_file(Leaderless(), "/a", None, False, {}))
+        asyncio.run(fsck._check_file(Leaderless(), "/a", 1, None, False, {}))
 
 
 def test_an_index_of_the_wall_clock_leaves_room_for_inodes() -> None:

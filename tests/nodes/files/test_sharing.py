@@ -488,6 +488,7 @@ class MachineFiles(FilesClient):
 
     def __init__(self, machine: Machine) -> None:
         self._metadata = self
+        self.transfers = None
         self._machine = machine
         self.wrong: set[int] = set()
         self.asked: list[int] = []
@@ -497,6 +498,9 @@ class MachineFiles(FilesClient):
 
     async def content(self, path: str) -> op.Content:
         return self._machine.ask(op.GetContent(path))
+
+    async def small_chunks(self, _files: Any) -> dict[int, op.Chunk]:
+        return {}
 
     async def held(self, chunk: op.Chunk) -> dict[str, Any]:
         self.asked.append(chunk.chunk)

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from random import Random
 from typing import Any
 
+from nodes.files.clients import fsck
 from nodes.files.clients.client import FilesClient
 from nodes.files.messages import BLOCK_SIZE
 from nodes.files.metaserver.health import ASK_HEALTH, Health
@@ -72,6 +73,13 @@ class TimedCluster(SharingCluster):
         """Return the messages or the changes of a type that were sent so far."""
         everything = (each for _, message in self.asked for each in (message, *changes_in(message)))
         return [each for each in everything if isinstance(each, kind)]
+
+    async def checked(self, *, verify: bool = False) -> fsck.CheckReport:
+        """Return the sum of the reports of a check of all files."""
+        total = fsck.CheckReport()
+        async for report in fsck.check(self.files, "/", verify=verify):
+            total.add(report)
+        return total
 
     def ask(self, target: Ref[Any], message: Message[Any], timeout_s: float = 5.0) -> Awaitable[Any]:
         self.asked.append((target.name, message))
