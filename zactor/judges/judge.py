@@ -15,7 +15,7 @@ from zactor.judges.linearizability import LINEARIZABLE, SEQUENTIAL, STEPS_EACH, 
 from zactor.judges.models import BUILT_IN, Model
 from zactor.judges.sessions import GUARANTEES, judge_sessions
 from zactor.judges.transactions.isolation import ISOLATION_LEVELS, STRICT_SERIALIZABLE, judge_isolation
-from zactor.judges.transactions.lists import LIST_APPEND, ListAppendModel, transactions_in
+from zactor.judges.transactions.lists import LIST_APPEND, ListAppendModel
 from zactor.judges.verdict import Verdict, Word
 from zactor.plugins import registry
 from zactor.units import parse_duration
@@ -125,9 +125,9 @@ def model_named(name: str, base: Path | None) -> Model:
 def _judge_order(operations: Sequence[Operation], model: Model, criterion: Criterion, steps_max: int | None) -> Verdict:
     """Search for an order. Transactions need no search to be linearizable, which is to be strictly serializable."""
     if isinstance(model, ListAppendModel):
-        if criterion is LINEARIZABLE:
-            return _judge_isolation(operations, STRICT_SERIALIZABLE, steps_max)
-        transactions_in(operations)  # the model relies on their form
+        strict = _judge_isolation(operations, STRICT_SERIALIZABLE, steps_max)  # checks the form that the model needs
+        if criterion is LINEARIZABLE or strict.word == "ok":  # such an order meets all other criteria
+            return strict
     return judge_order(operations, model, criterion, steps_max)
 
 

@@ -122,9 +122,9 @@ _Move = tuple[int, Any]
 def chains(items: Iterable[tuple[Hashable, SearchItem]], *, ordered: bool) -> list[list[SearchItem]]:
     """Group calls into chains: lists whose calls the search for an order takes strictly one after another.
 
-    `items` are pairs of a client and a call, sorted by the starts of the calls. The required calls of one client share
+    `items` are pairs of a client and a call, sorted by the starts of the calls. Required calls share
     a chain if they do not overlap. Optional calls that do the same share a chain (rule 4). Without `ordered`, each
-    client has its own such chain, since another client's call may have to wait.
+    client has its own chains of both sorts, since another client's call may have to wait.
     """
     found: dict[Hashable, list[list[SearchItem]]] = {}
     for client, item in items:
@@ -133,7 +133,7 @@ def chains(items: Iterable[tuple[Hashable, SearchItem]], *, ordered: bool) -> li
             (only_chain,) = found.setdefault(group, [[]])
             only_chain.append(item)
             continue
-        begun = found.setdefault((client, None), [])
+        begun = found.setdefault((None if ordered else client, None), [])
         chain = next((each for each in begun if each[-1].end < item.start), None)
         if chain is None:
             begun.append([item])
