@@ -59,10 +59,9 @@ class Group(NamedTuple):
         """A prefix of each key in the range."""
         if self.end is None:
             return self.key
-        size = 0
-        while size < min(len(self.key), len(self.end)) and self.key[size] == self.end[size]:
-            size += 1
-        return self.key[:size]
+        size = min(len(self.key), len(self.end))
+        difference = int.from_bytes(self.key[:size]) ^ int.from_bytes(self.end[:size])
+        return self.key[: size - (difference.bit_length() + 7) // 8]  # without the first differing byte, and later ones
 
 
 class Watches:
