@@ -223,8 +223,10 @@ class _Tail:
     def _lines_that_may_fit(self, may_fit: Callable[[bytes], object]) -> Iterator[bytes]:
         while lines := self.file.readlines(_BLOCK_BYTES):
             block = b"".join(lines)
-            if self.rest or may_fit(block) or not _is_sound(block):
+            if self.rest or not _is_sound(block):
                 yield from (line for line in lines if self.rest or may_fit(line) or not _is_sound(line))
+            elif may_fit(block):
+                yield from filter(may_fit, lines)
 
     def read(self, is_last: bool, may_fit: Callable[[bytes], object] | None) -> Iterator[Event]:
         if os.fstat(self.file.fileno()).st_size < self.file.tell():  # another program has truncated the file
