@@ -10,6 +10,7 @@ from tests.bench.durable import rows as durable
 from tests.bench.entities import rows as entities
 from tests.bench.files import rows as files
 from tests.bench.gateway import rows as gateway
+from tests.bench.growth import rows as growth
 from tests.bench.harness import Bench
 from tests.bench.idle import rows as idle
 from tests.bench.kernel import rows as kernel
@@ -44,6 +45,7 @@ BENCHES = {
     "entities": NamedBench(entities.BENCH, 27, 5),
     "files": NamedBench(files.BENCH, 40, 1.5),
     "gateway": NamedBench(gateway.BENCH, 9, 2),
+    "growth": NamedBench(growth.BENCH, 15, 4),
     "idle": NamedBench(idle.BENCH, 4.5, 1),
     "kernel": NamedBench(kernel.BENCH, 11, 1.5),
     "logs": NamedBench(logs.BENCH, 2, 1),

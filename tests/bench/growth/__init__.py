@@ -1,0 +1,1 @@
+"""`bin/bench growth`. `rows.py` has its cases."""
