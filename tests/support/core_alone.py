@@ -19,7 +19,7 @@ HAS_PLATFORM = (ROOT / "zactor/stateful").exists()
 KEYED = {"durable": True, "keyed": True} if HAS_PLATFORM else {}
 """The same for a keyed class, as `class Cart(Actor, **KEYED)`."""
 
-FOLDERS_WITH_PLATFORM = ("stateful", "nodes/entities", "bench", "compatibility", "docs", "mutate", "project")
+FOLDERS_WITH_PLATFORM = ("stateful", "nodes/entities", "bench", "compatibility", "docs", "growth", "mutate", "project")
 """The folders of `tests` that test the platform, the product as a whole, or the tools of this checkout."""
 
 WHOLE_FILE = re.compile(r"^pytestmark = .*pytest\.mark\.platform", re.MULTILINE)
