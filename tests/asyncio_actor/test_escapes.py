@@ -5,6 +5,7 @@ import gc
 import importlib
 import random
 import re
+import socket
 import sys
 import time
 import uuid
@@ -12,6 +13,7 @@ import uuid
 import pytest
 
 from zactor import Actor, AsyncioActor, method
+from zactor.asyncio_actor import system_calls
 from zactor.cli.main import run
 from zactor.sim import programs
 from zactor.sim.determinism import escapes_in
@@ -156,6 +158,21 @@ def test_an_error_within_a_library_names_the_library_s_line_and_the_user_s(insta
     with pytest.raises(AssertionError, match=places), Simulated(1) as stage:  # noqa: PT012
         stage.add("a", Wrapper)
         stage.run(1.05)
+
+
+def test_other_code_is_guarded_as_before_once_a_program_has_run():
+    class Plain(Actor):
+        def on_start(self):
+            socket.socketpair()
+
+    system_calls.install()
+    with Simulated(1) as stage:
+        stage.run(1)
+        asyncio.run(asyncio.sleep(0))  # a test may make a pair of sockets
+    place = f"test_escapes.py:{Plain.on_start.__code__.co_firstlineno + 1} uses a socket"
+    with pytest.raises(SimulationEscape, match=place), Simulated(1) as stage:  # noqa: PT012
+        stage.add("a", Plain)
+        stage.run(1)
 
 
 def test_a_function_of_python_is_refused_as_a_callback(install):

@@ -187,12 +187,12 @@ def _is_not_of_zactor(frame: FrameType) -> bool:
 
 def _switch(real: Any, simulated: Callable[..., Any], is_meant: Callable[[FrameType], bool]) -> Callable[..., Any]:
     @functools.wraps(real)
-    def call(*values: Any, **named: Any) -> Any:
+    def call_real_or_simulated(*values: Any, **named: Any) -> Any:
         if programs and is_meant(sys._getframe(1)):  # noqa: SLF001
             return simulated(programs[-1].loop, *values, **named)
         return real(*values, **named)
 
-    return call
+    return call_real_or_simulated
 
 
 @functools.cache

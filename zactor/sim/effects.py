@@ -88,6 +88,9 @@ _TOOLS = tuple(f"zactor.{name}." for name in ("sim", "testing", "trials", "recor
 _RUNNERS = ("zactor.sim.stand_ins.", "zactor.loop.", "zactor.asyncio_actor.")
 """The modules that call any function for an actor, even `os.remove` itself."""
 
+_SWITCH = "_switch.<locals>.call_real_or_simulated"
+"""Once an `AsyncioActor` has run, this function of `system_calls.py` passes on some calls of all other code."""
+
 _SQLITE_ATTACH = 24
 
 _DEVICES = (os.devnull, "/dev/stdout", "/dev/stderr", "/dev/tty")
@@ -223,6 +226,9 @@ def _callers_of(frame: FrameType | None) -> tuple[list[FrameType], str] | None:
     frames: list[FrameType] = []
     has_user = False
     while frame is not None:
+        if frame.f_code.co_qualname == _SWITCH:
+            frame = frame.f_back
+            continue
         module = f"{frame.f_globals.get('__name__')}."
         file = frame.f_code.co_filename
         if module.startswith(_REAL) or (module.startswith(_READERS) and not has_user):
