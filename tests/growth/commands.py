@@ -60,11 +60,14 @@ def kind(name: str, **more: Any) -> dict[str, Any]:
 
 
 # --- topologies
-def many_nodes(place: Place, size: int) -> None:
+def many_nodes(place: Place, size: int, **more: Any) -> None:
     greeters = {f"n{number}": {"kind": "hello.greeter"} for number in range(size)}
-    others = {"other": {"kind": "hello.greeter"}, "kv": {"kind": "raft.peer", "settings": {"machine": "kv.store"}}}
-    sim = {"workload": "kv.workload", "judges": ["linearizable"], "clients": 1}
-    write(place, greeters | others, processes={"all": {"nodes": list(greeters)}}, sim=sim)
+    others = {"other": {"kind": "hello.greeter"}}
+    write(place, greeters | others, processes={"all": {"nodes": list(greeters)}}, **more)
+
+
+def simulated_nodes(place: Place, size: int) -> None:
+    many_nodes(place, size, sim={"workload": f"{KINDS}:Reader", "judges": ["linearizable"], "clients": 1})
 
 
 FILE_ROWS = [
@@ -306,7 +309,7 @@ BALANCER_ROWS = [command(f"balancer {line}", LINEAR) for line in ("status", "dra
 
 SCENES = (
     scene("a file", 20, "nodes", many_nodes, FILE_ROWS),
-    scene("a simulation", 20, "nodes", many_nodes, [command("sim --seed 1 --for 100ms", LINEAR)]),
+    scene("a simulation", 20, "nodes", simulated_nodes, [command("sim --seed 1 --for 100ms", LINEAR)]),
     scene("a topology", 20, "nodes", many_nodes, RUNNING_ROWS),
     scene("keys", 10, "keys", many_keys, KEY_ROWS),
     scene("a log", 5000, "events of each process", long_log, LOG_ROWS),

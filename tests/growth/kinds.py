@@ -1,6 +1,17 @@
 """The kinds of the live scenes. Only their topologies import this file."""
 
 from zactor import Actor, Keyed, Message, Ref, Workflow, method, on
+from zactor.judges import Workload
+
+
+class Reader(Workload):
+    """Asks nobody, so that a simulation costs little more than its nodes do."""
+
+    async def run(self) -> None:
+        while True:
+            operation = self.invoke("read")
+            await self.sleep(0.1)
+            self.answered(operation)
 
 
 class Counter(Actor):

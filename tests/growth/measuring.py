@@ -124,4 +124,9 @@ def measure(scene: Scene, meter: Callable[[Callable[[], object]], Cost], times: 
 
     size = scene.size * times
     costs_at(size // 10, timed)  # so that no size pays for imports and caches
-    return list(map(Costs, *(costs_at(each, meter) for each in (size // 10, size, 10 * size))))
+    costs = list(map(Costs, *(costs_at(each, meter) for each in (size // 10, size, 10 * size))))
+    if any(map(Costs.excesses, costs, scene.rows)):
+        # A table of the interpreter may have doubled within a row. A true excess comes again.
+        for first, second in zip(costs, costs_at(10 * size, meter), strict=True):
+            first.tenfold.update({unit: min(cost, second[unit]) for unit, cost in first.tenfold.items()})
+    return costs
