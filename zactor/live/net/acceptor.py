@@ -10,6 +10,7 @@ import math
 import socket
 from collections.abc import Callable
 
+from zactor.live.listeners import BACKLOG
 from zactor.live.net.openfiles import CLOSED_S
 
 SHORTAGE_S = 60.0
@@ -33,6 +34,7 @@ class Acceptor:
         self._on_shortage = on_shortage
         self._failed_s = -math.inf
         self._beginning: set[asyncio.Task[object]] = set()
+        listener.listen(BACKLOG)  # the socket may be only bound
         listener.setblocking(False)
         self._pause = self._loop.call_soon(self._loop.add_reader, listener, self._accept)
 
