@@ -20,7 +20,6 @@ from zactor.cli.common import (
     OutputOption,
     RunOption,
     clock_of,
-    is_like,
     print_json,
     print_table,
     say,
@@ -30,6 +29,7 @@ from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.clocks.status import ClockStatus, LastExchange, PtpExchange, SourceStatus, Status
 from zactor.errors import Failure, UserError
 from zactor.message import Message
+from zactor.topology.model import is_like
 
 from .messages import Measure, Skew
 from .plot import points_of, svg

@@ -44,7 +44,7 @@ class Running:
         self.home.release()
         return SimpleNamespace(wait=lambda _timeout_s: None, close=lambda: None)
 
-    def end_all(self, _topology: object, _home: Home, *, forget: bool) -> dict[str, str]:
+    def end_all(self, _topology: object, _home: Home, _say: object, *, forget: bool) -> dict[str, str]:
         self.asked.append((f"forget={forget}", self.has_state()))
         self.home.release()
         return self.away

@@ -9,7 +9,8 @@ import pytest
 
 from tests.launchers.virtual_runs import built, node
 from zactor.cli import apply
-from zactor.cli.deploys import deploying, partial, plan, returning
+from zactor.cli.common import say
+from zactor.cli.deploys import completing, deploying, partial, plan, returning
 from zactor.cli.deploys.deploying import Deploy
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.wanted import WantedRelease, of_store
@@ -47,7 +48,7 @@ class Played:
         patch.setattr(self.home, "read_run", lambda _run: self.running)
         patch.setattr(apply, "ask_launcher", self._ask)
         patch.setattr(deploying, "hide_overrides", lambda: None)
-        patch.setattr(deploying, "survey_code", lambda *_given: self.survey)
+        patch.setattr(completing, "survey_code", lambda *_given: self.survey)
         patch.setattr(code_check, "new_code_of", lambda _, names: NewCode(dict.fromkeys(names, KindInterface(())), {}))
         for module in (returning, plan):
             patch.setattr(module, "state_checks", lambda: self)
@@ -69,7 +70,7 @@ class Played:
         return self.verdict
 
     def deploy(self, wanted: WantedRelease | None = None, *dropped: str, is_dry: bool = False) -> int:
-        command = ReleaseCommand(self.home, LockFile(1, "r", "t", "t.yaml"), "up", 1)
+        command = ReleaseCommand(self.home, LockFile(1, "r", "t", "t.yaml"), "up", 1, say)
         wanted = wanted or WantedRelease(with_code(OLD, "new"), present=PresentCode())
         return Deploy(command, wanted, dropped=dropped).run(is_dry=is_dry)
 
@@ -148,7 +149,7 @@ def test_a_return_loses_only_the_fields_that_are_named(played: Played, capsys) -
 
 
 def test_accepted_says_that_it_loads_the_files_if_nothing_was_accepted(tmp_path: Path, capsys) -> None:
-    assert of_store(Home(tmp_path, "t"), (), goes_back=False) is None
+    assert of_store(Home(tmp_path, "t"), (), say, goes_back=False) is None
     assert "so your present files are loaded" in capsys.readouterr().err
 
 

@@ -10,9 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
+from zactor.cli.common import say
+from zactor.cli.deploys.arguments import home_with_releases
 from zactor.cli.deploys.returning import as_stored, check_leftovers, is_return
 from zactor.cli.deploys.starting import prepare_launch
-from zactor.cli.deploys.wanted import WantedRelease, home_with_releases, of_store
+from zactor.cli.deploys.wanted import WantedRelease, of_store
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home
 from zactor.launchers.releases import dropped
@@ -50,13 +52,13 @@ class History:
         write_memory(self.home, StateMemory(records=dict.fromkeys(names.split(), Record(StatePlace(), "", ""))))
 
     def back(self, consent: Consent = NO_CONSENT, fields: tuple[str, ...] = ()) -> Topology:
-        wanted = of_store(self.home, (), goes_back=True)
-        prepare_launch(self.home, wanted, fields, consent)
+        wanted = of_store(self.home, (), say, goes_back=True)
+        prepare_launch(self.home, wanted, fields, consent, say)
         self.add(wanted.topology, restores=wanted.restores)
         return wanted.topology
 
     def forward(self, topology: Topology) -> Topology:
-        prepare_launch(self.home, wanted := WantedRelease(topology, present=PresentCode()), ())
+        prepare_launch(self.home, wanted := WantedRelease(topology, present=PresentCode()), (), Consent(), say)
         self.add(wanted.topology)
         return wanted.topology
 
@@ -126,10 +128,10 @@ def test_a_return_refuses_to_leave_a_state_with_another_node_unless_that_is_mean
     history.add(of("a b", durable=1))
     history.add(of("b<a", durable=1), discarded=["b"])
     history.has_states("b")
-    wanted = of_store(history.home, (), goes_back=True)
+    wanted = of_store(history.home, (), say, goes_back=True)
 
     with pytest.raises(Refused, match=r"moved the state of the node a to the node b.* up --back --adopt-state b"):
-        check_leftovers(history.home, wanted, NO_CONSENT)
+        check_leftovers(history.home, wanted, NO_CONSENT, say)
 
     assert formers(history.back(Consent(adopt=("b",)))) == "a b"
     said = capsys.readouterr().err
@@ -148,7 +150,7 @@ def test_a_renamed_durable_actor_is_tried_on_the_state_that_it_takes_over(histor
 def test_the_commands_in_the_refusal_of_a_return_go_back(history: History) -> None:
     history.add(of("a"))
     history.add(of("b"))
-    wanted = of_store(history.home, (), goes_back=True)
+    wanted = of_store(history.home, (), say, goes_back=True)
 
     with pytest.raises(UserError, match=r"^up f --back --adopt-state a --adopt-state b$"), wanted.advising():
         raise UserError("up f --adopt-state a --adopt-state b")

@@ -20,7 +20,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
-from zactor.cli.deploys import wanted
+from zactor.cli.deploys import arguments
 from zactor.errors import Refused, UserError
 from zactor.launchers.releases import gathering
 from zactor.launchers.releases.gathering import present_code
@@ -289,7 +289,7 @@ def test_a_file_that_changes_during_a_deploy_is_not_half_loaded(tmp_path: Path) 
         (tmp_path / "app.py").write_text(f"saved {len(seen)}")
         return topology
 
-    release = wanted.of_files(SimpleNamespace(load=load), began_ns=0)
+    release = arguments.of_files(SimpleNamespace(load=load), began_ns=0)
 
     assert seen == [b"first", b"saved 1"] == [b"first", release.present.code.content_of(tmp_path / "app.py")]
     with pytest.raises(Refused, match=r"somebody edited app\.py while"):

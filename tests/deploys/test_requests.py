@@ -14,10 +14,11 @@ from msgspec.structs import replace
 from tests.deploys.test_commands import CHANGED, OLD, Played
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.commands import lifecycle
-from zactor.cli.common import DEADLINE, FAILED, OK
-from zactor.cli.deploys import partial, plain, plan, releasing
+from zactor.cli.common import DEADLINE, FAILED, OK, say
+from zactor.cli.deploys import partial, plain, plain_up, plan, releasing
+from zactor.cli.deploys.arguments import UpFlags
 from zactor.cli.deploys.deploying import change
-from zactor.cli.deploys.starting import UpFlags, prepare_launch
+from zactor.cli.deploys.starting import prepare_launch
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, Late, LockFile
@@ -65,7 +66,8 @@ class Commands(Played):
         patch.setattr("zactor.home.locks.ATTEMPTS", 1)
         patch.setattr(releasing, "ask_launcher", self._ask)
         patch.setattr(plain, "hide_overrides", lambda: None)
-        patch.setattr(plain, "new_code", lambda *_given: (self.reloads, ""))
+        for module in (plain, plain_up):
+            patch.setattr(module, "new_code", lambda *_given: (self.reloads, ""))
         patch.setattr("zactor.cli.deploys.wanted.present_code", lambda _topology: self.present)
         patch.setattr(dropped, "apart", lambda work, *given: work(*given))
         patch.setattr("zactor.topology.instances.kinds_in", lambda *_given: {})
@@ -73,7 +75,7 @@ class Commands(Played):
         patch.setattr(lifecycle, "present_code", lambda _topology: self.present)
         patch.setattr(code_check, "running_interfaces", lambda *_given: self.old)
         patch.setattr(code_check, "new_code_of", self._imported)
-        for module in (plain, lifecycle):
+        for module in (plain, plain_up, lifecycle):
             patch.setattr(module, "survey_code", lambda *_given: self.survey)
 
     def _imported(self, _topology: Topology, names: Any) -> NewCode:
@@ -424,7 +426,9 @@ def test_the_consent_to_drop_a_field_ends_where_code_with_that_field_starts(comm
     restart, _ = partial.for_nodes(running, "new", {"a"}, commands.survey, is_restart=True, is_whole=False)
     assert dropping(up) == dropping(restart) == [GONE, BOTH, ()]
 
-    prepare_launch(commands.home, launched := WantedRelease(with_code(TWO, "new"), present=PresentCode()), ())
+    prepare_launch(
+        commands.home, launched := WantedRelease(with_code(TWO, "new"), present=PresentCode()), (), Consent(), say
+    )
     commands.up(TWO)
     assert dropping(launched.topology) == dropping(commands.running) == [GONE, GONE, ()]
 

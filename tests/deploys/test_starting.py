@@ -13,12 +13,14 @@ from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.commands import topology as commands
+from zactor.cli.common import say
 from zactor.cli.deploys import returning
+from zactor.cli.deploys.arguments import check_flags, home_with_releases
 from zactor.cli.deploys.listing import release_lines
 from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.returning import is_return
-from zactor.cli.deploys.starting import after_takeover, check_flags, check_stored, prepare_launch
-from zactor.cli.deploys.wanted import WantedRelease, home_with_releases, of_store
+from zactor.cli.deploys.starting import after_takeover, check_stored, prepare_launch
+from zactor.cli.deploys.wanted import WantedRelease, of_store
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.backup.hold import is_held
@@ -106,7 +108,7 @@ def test_a_field_is_dropped_only_with_a_flag_that_can_return_and_by_its_whole_na
 def test_back_takes_the_release_before_and_accepted_takes_the_one_that_has_run(history, goes_back, text) -> None:
     history.add("1", "2")
 
-    wanted = of_store(history.home, (), goes_back=goes_back)
+    wanted = of_store(history.home, (), say, goes_back=goes_back)
 
     assert [each.code for each in wanted.topology.processes] == list(wanted.codes) == [code_of(text).id]
     assert wanted.command == ("up --back" if goes_back else "up --accepted")
@@ -130,7 +132,7 @@ def test_a_return_to_something_that_is_not_kept_is_refused(history: History, tro
         history.store.code_file(code_of("1").id).write_bytes(b"x" if trouble == "damaged" else code_of("2").archive)
 
     with pytest.raises((Refused, UserError), match=f"nothing was changed: .*{text}"):
-        of_store(history.home, ["a.size=2"] if trouble == "setting" else [], goes_back=True)
+        of_store(history.home, ["a.size=2"] if trouble == "setting" else [], say, goes_back=True)
 
 
 @pytest.mark.parametrize("lacks_code", [False, True])
@@ -139,7 +141,7 @@ def test_a_return_without_kept_code_needs_a_release_that_had_none(history: Histo
     history.add("2")
 
     with pytest.raises(Refused, match="large to store when release 1") if lacks_code else contextlib.nullcontext():
-        assert of_store(history.home, (), goes_back=True).restores.number == 1
+        assert of_store(history.home, (), say, goes_back=True).restores.number == 1
 
 
 def test_the_releases_of_a_broken_file_are_found_beside_those_of_other_files(history, tmp_path, monkeypatch) -> None:
@@ -182,7 +184,7 @@ def test_reverted_files_are_a_return_only_to_code_that_has_run(history, done, fa
 def test_a_command_warns_before_it_undoes_a_return(history, capsys, texts, text, checksum, warns) -> None:
     history.add(*texts)
 
-    warn_after_return(history.store, replace(files_with(text), file_checksum=checksum))
+    warn_after_return(history.store, replace(files_with(text), file_checksum=checksum), say)
 
     assert ("this loads your present files" in capsys.readouterr().err) == warns
 
@@ -241,7 +243,7 @@ def test_a_start_tries_its_code_wherever_state_may_be(history, checks, topology,
     if has_state:
         history.home.state.mkdir(parents=True)
 
-    check_stored(history.home, WantedRelease(topology), Consent(), (), may_erase=may_erase)
+    check_stored(history.home, WantedRelease(topology), Consent(), (), say, may_erase=may_erase)
 
     assert checks.asked == [f"new code, {may_erase=}"] * is_tried
 
@@ -251,7 +253,7 @@ def test_a_start_tries_its_code_wherever_state_may_be(history, checks, topology,
     [(Consent(), ["a/0", "a/1", "b"]), (Consent(discard=("a",)), ["b"]), (Consent(adopt=("b",)), ["a/0", "a/1"])],
 )
 def test_a_return_tries_all_state_that_the_operator_has_not_named(history, checks, consent, names) -> None:
-    check_stored(history.home, return_of(history), consent, (), may_erase=False)
+    check_stored(history.home, return_of(history), consent, (), say, may_erase=False)
 
     assert checks.asked == [names]
 
@@ -271,7 +273,7 @@ def test_yes_lets_a_return_erase_and_allows_no_other_loss(history, checks, capsy
     checks.verdict = verdict
 
     with pytest.raises(Refused, match=refusal) if refusal else contextlib.nullcontext():
-        check_stored(history.home, return_of(history), Consent(), (), may_erase=may_erase)
+        check_stored(history.home, return_of(history), Consent(), (), say, may_erase=may_erase)
 
     assert refusal or "3 runs" in capsys.readouterr().err
 
@@ -281,8 +283,8 @@ def test_a_start_keeps_the_consent_to_drop_a_field_and_does_not_ask_again(histor
     history.store.accept(with_dropped(SHARDED, ["Paid.tax"], ["b"]))
     checks.verdict.losses = {"Paid.tax": ["b"], "Paid.unit": ["b"]}
 
-    prepare_launch(history.home, wanted, ["Paid.unit"])
-    check_stored(history.home, wanted, Consent(), (), may_erase=False)
+    prepare_launch(history.home, wanted, ["Paid.unit"], Consent(), say)
+    check_stored(history.home, wanted, Consent(), (), say, may_erase=False)
 
     dropped = {each.name: each.instances[0].dropped_fields or () for each in wanted.topology.processes}
     assert dropped == {"a/0": ("Paid.unit",), "a/1": ("Paid.unit",), "b": ("Paid.tax", "Paid.unit"), "plain": ()}
@@ -293,7 +295,7 @@ def test_the_consent_of_one_node_drops_no_field_of_another(history, checks) -> N
     checks.verdict.losses = {"Paid.tax": ["3 entities of a", "the state of b"]}
 
     with pytest.raises(Refused, match=r"--drop-field Paid\.tax"):
-        check_stored(history.home, wanted, Consent(), (), may_erase=False)
+        check_stored(history.home, wanted, Consent(), (), say, may_erase=False)
 
 
 # --- the end of a release
@@ -326,9 +328,9 @@ def test_a_launch_keeps_its_code_and_notes_how_it_has_ended(history: History, en
 def test_a_start_of_the_accepted_code_is_no_release_and_names_an_unfinished_one(history: History, capsys) -> None:
     history.add("1")
     history.add("2", outcome=FAILED)
-    wanted = of_store(history.home, (), goes_back=False)
+    wanted = of_store(history.home, (), say, goes_back=False)
 
-    with prepare_launch(history.home, wanted, ()).starting(history.home, wanted.topology, print):
+    with prepare_launch(history.home, wanted, (), Consent(), say).starting(history.home, wanted.topology, print):
         pass
 
     assert list(wanted.codes) == [code_of("1").id]
@@ -359,7 +361,7 @@ def test_a_deploy_that_ends_early_stays_in_the_list_if_it_may_have_changed_anyth
     wanted = files_with("2")
     running = [files_with("1").topology]
     monkeypatch.setattr(history.home, "read_run", lambda _run: running[-1])
-    command = ReleaseCommand(history.home, LockFile(1, "r", "t", "t.yaml"), "up --code", 1)
+    command = ReleaseCommand(history.home, LockFile(1, "r", "t", "t.yaml"), "up --code", 1, say)
 
     def deploy() -> None:
         with command.alone(), command.recorded(wanted, ["a"], is_whole=True):
@@ -412,7 +414,7 @@ def up(history: History, checks: Checks, tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr("zactor.cli.launch.run_up", lambda topology, **_how: launches.append(topology) or 0)
     monkeypatch.setattr("zactor.cli.deploys.plain.show_changes", lambda *_given, **_how: 0)
     files = files_with("3", replace(SHARDED, folder=str(tmp_path)))
-    monkeypatch.setattr("zactor.cli.deploys.wanted.of_files", lambda *_given, **_how: replace(files))
+    monkeypatch.setattr("zactor.cli.deploys.arguments.of_files", lambda *_given, **_how: replace(files))
     (tmp_path / "t.yaml").write_text("{name: t, nodes: {a: {kind: hello.greeter}}}")
 
     def call(**flags: Any) -> list[Topology]:
@@ -447,4 +449,4 @@ def test_a_return_takes_a_setting_only_for_a_secret_that_was_left_out(history, o
     history.add("2")
 
     with contextlib.nullcontext() if is_taken else pytest.raises(UserError, match="is not such a secret"):
-        of_store(history.home, [override, "SIZE=1.5"], goes_back=True)
+        of_store(history.home, [override, "SIZE=1.5"], say, goes_back=True)

@@ -172,7 +172,7 @@ def test_only_a_save_does_without_hosts_and_only_if_no_needed_state_is_there(
         if left_out is None
         else nullcontext()
     ):
-        assert list(takeover.free_hosts(SPREAD, home_with(Path(), {}), with_state)) == left_out
+        assert list(takeover.free_hosts(SPREAD, home_with(Path(), {}), print, with_state)) == left_out
 
     assert len(ended) == (left_out is not None)
 

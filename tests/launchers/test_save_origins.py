@@ -14,6 +14,7 @@ from tests.kubernetes.exported import Project
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.backups import losses, restoring, saving
 from zactor.cli.backups.losses import uncovered
+from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.home.folders import CLUSTER, Home
 from zactor.launchers.backup import archive
@@ -125,7 +126,7 @@ def test_the_state_on_each_host_counts_also_without_a_memory(project, monkeypatc
     head = replace(archive.head_of(wanted, home), topology="other")
 
     with pytest.raises(UserError, match="no state for these nodes: far") if is_refused else nullcontext():
-        losses.check_losses(head, StateSurvey(""), wanted, home, discard)
+        losses.check_losses(head, StateSurvey(""), wanted, home, discard, say)
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, shown
+from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, say
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
 from zactor.cli.takeover import OrphanedRun
 from zactor.cli.time_limit import SPARE_S
@@ -48,7 +48,7 @@ from zactor.system.terminal import is_terminal
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.values.phrases import plural
-from zactor.values.text import harmless
+from zactor.values.text import harmless, shown
 
 if TYPE_CHECKING:
     from zactor.cli.watch.watcher import ProjectWatcher
@@ -169,7 +169,7 @@ def run_up(
             terminal_of(topology, home, run, is_quiet=is_quiet or apart is not None),
             asyncio.Runner(loop_factory=NodeLoop) as runner,
         ):
-            return runner.run(while_serving(topology, home, work))
+            return runner.run(while_serving(topology, home, work, say))
 
 
 async def _announce_ready(topology: Topology, run: Run, started_s: float) -> None:

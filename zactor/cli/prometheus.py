@@ -15,9 +15,8 @@ from collections.abc import Callable, Container, Coroutine, Iterable, Iterator, 
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
-from zactor.cli.client import TopologyClient
-from zactor.cli.common import say
 from zactor.clients.node_states import NodeRow, ProcessAnswer, reports_in, states
+from zactor.clients.topology_client import TopologyClient
 from zactor.errors import UserError, ZactorError
 from zactor.home import client_keys
 from zactor.home.folders import Home
@@ -28,6 +27,7 @@ from zactor.live import http as status
 from zactor.servers.http.tokens import hash_of_token
 from zactor.system.own_users import Gate, OwnUsers, no_gate
 from zactor.topology.model import Topology
+from zactor.values.text import Say
 
 LOOPBACK = "127.0.0.1"
 PATH = status.METRICS
@@ -282,7 +282,7 @@ def _escaped(value: str) -> str:
 _WAYS = "give the caller a token (zactor key new NAME --token --may watch), or start with --metrics-all-users"
 
 
-async def while_serving(topology: Topology, home: Home, work: Callable[[], Coroutine[Any, Any, int]]) -> int:
+async def while_serving(topology: Topology, home: Home, work: Callable[[], Coroutine[Any, Any, int]], say: Say) -> int:
     """Await `work` and return its result. Meanwhile serve the metrics, if the topology has a port for them."""
     if topology.metrics is None:
         return await work()

@@ -10,13 +10,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zactor.cli.commands.runs import home_and_run, running_home
-from zactor.cli.common import STANDARD, given_file, say, shown, write_file
+from zactor.cli.common import STANDARD, given_file, say, write_file
 from zactor.cli.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
 from zactor.home.folders import FILE_SUFFIXES, Home
 from zactor.plugins.apart import quietly
 from zactor.plugins.libraries import require_libraries
 from zactor.topology.model import file_and_class
+from zactor.values.text import shown
 
 if TYPE_CHECKING:
     from zactor.debug.run import RunFolder
@@ -57,7 +58,7 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
 
 def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path:
     """Return the folder with the recordings of a bundle. If the folder is missing, simulate the bundle again."""
-    from zactor.cli.campaigns.failures import bundles_of
+    from zactor.cli.campaigns.bundles import bundles_of
     from zactor.debug.sim_info import FILE
     from zactor.sim import runner
     from zactor.sim.bundle import read_bundle

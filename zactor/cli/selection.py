@@ -22,13 +22,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from zactor.cli.common import is_like, say
+from zactor.cli.common import say
 from zactor.clocks.hlc import COUNTER_MASK
 from zactor.debug import sim_info
 from zactor.debug.runlog import Event, RunLog, time_ns
 from zactor.debug.sim_info import TrialNote
 from zactor.errors import UserError
 from zactor.home.folders import Home
+from zactor.topology.model import is_like
 from zactor.units import parse_duration
 from zactor.values.event_names import TRUE_NS
 from zactor.values.text import did_you_mean

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.home.runfiles import RunFiles
@@ -19,6 +18,7 @@ from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
 from zactor.launchers.remote.engine import Hosts, HostSurvey, check_free, check_versions, survey
 from zactor.topology.model import Topology
 from zactor.topology.placement import staying
+from zactor.values.text import Say
 
 
 class OrphanedRun(NamedTuple):
@@ -29,7 +29,7 @@ class OrphanedRun(NamedTuple):
     changes: list[NodeChange]
 
 
-def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> OrphanedRun | None:
+def find_left(wanted: Topology, home: Home, say: Say, *, may_start: bool = False) -> OrphanedRun | None:
     """Find the run of a topology on its hosts. If there is none, return None with `may_start`, or raise `UserError`."""
     if not wanted.hosts:
         raise UserError(
@@ -46,7 +46,7 @@ def find_left(wanted: Topology, home: Home, *, may_start: bool = False) -> Orpha
         raise UserError(f"{wanted.name} is not running on any reachable host; start it with {command_name()} up")
     check_versions(found.met)
     running = _moved(msgspec.json.decode(newest.topology, type=Topology), wanted)
-    running = _renumbered(running, wanted, found)
+    running = _renumbered(running, wanted, found, say)
     return OrphanedRun(newest.book.run, running, differences(running, staying(wanted, running), {}))
 
 
@@ -56,7 +56,7 @@ def _moved(running: Topology, here: Topology) -> Topology:
     return msgspec.structs.replace(moved, file=here.file, folder=here.folder)
 
 
-def _renumbered(running: Topology, wanted: Topology, found: HostSurvey) -> Topology:
+def _renumbered(running: Topology, wanted: Topology, found: HostSurvey, say: Say) -> Topology:
     """Return the running topology with the file's addresses for the hosts whose own agents answer there.
 
     The former addresses may lead nowhere, or to other hosts. The processes that listen at them are restarted.
@@ -71,7 +71,7 @@ def _renumbered(running: Topology, wanted: Topology, found: HostSurvey) -> Topol
     return msgspec.structs.replace(running, hosts=hosts)
 
 
-def end_all(topology: Topology, home: Home, *, forget: bool = False) -> dict[str, str]:
+def end_all(topology: Topology, home: Home, say: Say, *, forget: bool = False) -> dict[str, str]:
     """Stop a topology's processes on its hosts, whichever launcher has them. `forget` also removes their state.
 
     Returns the reason for each host that does not answer. Nodes that did not stop in time are noted in the run's
@@ -92,7 +92,7 @@ def end_all(topology: Topology, home: Home, *, forget: bool = False) -> dict[str
     return asyncio.run(end())
 
 
-def free_hosts(topology: Topology, home: Home, with_state: Collection[str] = ()) -> dict[str, str]:
+def free_hosts(topology: Topology, home: Home, say: Say, with_state: Collection[str] = ()) -> dict[str, str]:
     """End the idle agents of a topology. Raises `UserError` if the topology runs, or if a host does not answer.
 
     With `with_state`, the nodes that have state, hosts may be away if each group keeps a majority. Returns the reason
@@ -105,7 +105,7 @@ def free_hosts(topology: Topology, home: Home, with_state: Collection[str] = ())
     if with_state and not needed(topology, [name for name in instances_in(topology, away) if name in with_state]):
         found = msgspec.structs.replace(found, away={})
     check_free(topology.name, found)
-    end_all(topology, home)
+    end_all(topology, home, say)
     return away
 
 

@@ -71,7 +71,7 @@ PLACES = {
     ("zactor.cli.backups", "zactor.cli.backups"): "saving",
     ("zactor.cli.campaigns", "zactor.cli.campaigns"): "changes seeds",
     ("zactor.cli.commands", "zactor.cli.commands"): "completion doctor key runs top topology why",
-    ("zactor.cli.deploys", "zactor.cli.deploys"): "deploying plain plan starting wanted",
+    ("zactor.cli.deploys", "zactor.cli.deploys"): "arguments completing deploying plain_up plan wanted",
     ("zactor.cli.watch", "zactor.cli.watch"): "files orders",
     ("zactor.clients", "zactor.clients"): (
         "aio blocking connection node_states run_calls streams subscriptions topology_client tracebacks"

@@ -7,6 +7,8 @@ replicas.
 
 from __future__ import annotations
 
+import fnmatch
+import functools
 from collections.abc import Callable, Collection, Container, Iterable
 from pathlib import Path
 from typing import Any, Literal
@@ -496,3 +498,9 @@ def check_runs_live(topology: Topology) -> None:
     for node in topology.nodes.values():
         if node.is_only_simulated:
             raise UserError(only_simulated_text(node.name))
+
+
+@functools.lru_cache(4096)
+def is_like(name: str, pattern: str | None) -> bool:
+    """Return whether `-n PATTERN` selects an actor. A node's name also means its replicas, children and entities."""
+    return pattern is None or fnmatch.fnmatch(name, pattern) or name.startswith((f"{pattern}/", f"{pattern}:"))

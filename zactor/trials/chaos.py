@@ -45,6 +45,7 @@ from zactor.topology.model import Instance, Topology
 from zactor.topology.trials import Fault
 from zactor.trials.chaos_account import ChaosAccount
 from zactor.values.event_names import BY_USER
+from zactor.values.text import Say
 
 PLAYABLE = ("kill", "pause", "partition", "slow")
 """The faults that a trial can cause in real processes."""
@@ -60,8 +61,6 @@ LOOK_S = 0.05
 
 HISTORY = "history"
 """The file in the run's folder that has the clients' requests and answers."""
-
-Say = Callable[[str], None]
 
 
 class _NodeFault(NamedTuple):

@@ -9,12 +9,16 @@ from __future__ import annotations
 import difflib
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from pathlib import Path
+from typing import TypeAlias
 
 from zactor.errors import UserError
 from zactor.values.phrases import cut_after
+
+Say: TypeAlias = Callable[[str], None]
+"""Takes a notice for the user while the work goes on. A command prints it."""
 
 
 def readable(text: str) -> str:
@@ -136,3 +140,11 @@ def join(path: str, *steps: str | int) -> str:
         shown = cut_after(step, WORD_LENGTH_MAX)
         path = f"{path}.{shown}" if path else shown
     return path
+
+
+def shown(path: Path) -> str:
+    """Return a path relative to the current folder if it lies below that folder, and otherwise unchanged."""
+    try:
+        return str(path.relative_to(Path.cwd()))
+    except (ValueError, FileNotFoundError):  # the path is elsewhere, or the current folder was removed
+        return str(path)

@@ -21,6 +21,7 @@ from zactor.cli.backups.checking import check_save
 from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.backups.saving import save_state
 from zactor.cli.commands.save import restore, save
+from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup.archive import read_save
@@ -138,7 +139,7 @@ def test_purges_are_taken_only_from_a_later_save_of_the_same_topology(
     head = replace(read_save(saved)[0], **restored)
 
     with pytest.raises(UserError, match=refusal) if refusal else contextlib.nullcontext():
-        purges_in_later_save(str(saved), head, tmp_path)
+        purges_in_later_save(str(saved), head, tmp_path, say)
 
     assert ("its list may lack purges" in capsys.readouterr().err) == warns
 
@@ -191,7 +192,7 @@ def test_a_shard_that_was_damaged_before_fails_the_save_its_check_and_the_search
             command()
         assert "damaged before it was saved" in capsys.readouterr().err
     with pytest.raises(UserError, match="list of purges in new cannot be read"):
-        purges_in_later_save("new", read_save(saved)[0], tmp_path)
+        purges_in_later_save("new", read_save(saved)[0], tmp_path, say)
     with pytest.raises(UserError, match="list of purged entities of the node patients cannot be read"):
         purges_in_state(home, wanted)
 
@@ -203,6 +204,6 @@ def test_no_purge_is_read_from_a_file_with_a_wrong_checksum(saved, tmp_path):
     head, files = read_save(copy)
 
     with pytest.raises(UserError, match="has changed since it was saved"):
-        purges_in_later_save(str(copy), head, tmp_path)
+        purges_in_later_save(str(copy), head, tmp_path, say)
     with pytest.raises(UserError, match="has changed since it was saved"):
         given_save(copy, head, files, built(), {"patients": dict([listed_purge("ada", 1, 1, is_erased=True)])})

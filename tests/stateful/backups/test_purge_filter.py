@@ -11,6 +11,7 @@ from tests.launchers.virtual_runs import built, node
 from tests.stateful.entities.memory import memory_placement
 from zactor import GetResult, Keyed, Message, Workflow
 from zactor.cli.backups import purges
+from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding, slot_of
 from zactor.launchers.state.files import FoundState, StateSurvey
@@ -199,7 +200,7 @@ def test_a_restore_joins_all_lists_and_says_when_one_is_missing(
 
     if repeated is None:
         with pytest.raises(UserError, match=said):
-            purges.all_purges(*given)
+            purges.all_purges(*given, say)
     else:
-        assert purges.all_purges(*given) == repeated
+        assert purges.all_purges(*given, say) == repeated
         assert [said in line for line in capsys.readouterr().err.splitlines()] == [True] * bool(said)

@@ -40,7 +40,7 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
     if faults:
         raise typer.Exit(FAILED)
     if later_save is not None:
-        purges_in_later_save(later_save, head, None)
+        purges_in_later_save(later_save, head, None, say)
     doubt = doubt_of_older_save(head, saved, wanted)
     size = counted(len(files), sum(each.size for each in files))
     typer.echo(f"{head.topology}: the save of {head.time} is {'undamaged' if doubt else 'whole'}: {size}")
@@ -52,7 +52,7 @@ def check_save(folder: Path, wanted: Topology | None, later_save: str | None = N
             "-t FILE"
         )
         return
-    say_origin(head, wanted.name, "")
+    say_origin(head, wanted.name, "", say)
     if empty := uncovered(with_known_state(wanted), saved, wanted):
         say(f"the backup has no state of {listing(empty)}, which would be empty")
     verdict = _try_code(folder, head, files, saved, wanted)

@@ -6,7 +6,6 @@ import shlex
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from zactor.cli.common import is_like, say
 from zactor.errors import Corrupt, UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup.archive import SaveHead
@@ -15,16 +14,19 @@ from zactor.launchers.backup.transfer import files_at
 from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateJob, StateSurvey
 from zactor.launchers.state.memory import StatePlace, read_memory
-from zactor.topology.model import Topology
+from zactor.topology.model import Topology, is_like
+from zactor.values.text import Say
 
 
-def check_losses(head: SaveHead, saved: StateSurvey, wanted: Topology, home: Home, discard: Sequence[str]) -> None:
+def check_losses(
+    head: SaveHead, saved: StateSurvey, wanted: Topology, home: Home, discard: Sequence[str], say: Say
+) -> None:
     """Name the faults of a save, and each node that would be empty.
 
     Raises `UserError` if the save is of another topology, and has nothing of a state that `discard` does not name.
     """
-    present, cluster = _present_state(wanted, home)
-    is_foreign = say_origin(head, home.name, cluster)
+    present, cluster = _present_state(wanted, home, say)
+    is_foreign = say_origin(head, home.name, cluster, say)
     for fault in head.faults or ():
         say(f"this backup has failed: {fault}")
     if doubt := doubt_of_older_save(head, saved, wanted):
@@ -45,7 +47,7 @@ def check_losses(head: SaveHead, saved: StateSurvey, wanted: Topology, home: Hom
         say(f"the backup has no state of {', '.join(empty)}, which will be empty")
 
 
-def say_origin(head: SaveHead, name: str, cluster: str) -> bool:
+def say_origin(head: SaveHead, name: str, cluster: str, say: Say) -> bool:
     """Say so if a save is of a rehearsal, or not of the topology with this name and id. Return whether it is not."""
     if head.is_rehearsal:
         say(f"this is a backup of a rehearsal of {head.topology}")
@@ -67,7 +69,7 @@ def doubt_of_older_save(head: SaveHead, saved: StateSurvey, wanted: Topology | N
     )
 
 
-def _present_state(wanted: Topology, home: Home) -> tuple[list[str], str]:
+def _present_state(wanted: Topology, home: Home, say: Say) -> tuple[list[str], str]:
     """Return the instances that have state now, and the topology's id. A restore also mends a state that is damaged."""
     names: list[str] = []
     cluster = ""

@@ -6,7 +6,6 @@ from collections import deque
 from pathlib import Path
 
 from zactor.cli.backups.losses import are_unrelated
-from zactor.cli.common import say
 from zactor.errors import Corrupt, UserError
 from zactor.home.folders import Home
 from zactor.launchers.backup import places
@@ -16,12 +15,13 @@ from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.topology.model import Topology, node_name
 from zactor.topology.statekinds import KEYED
+from zactor.values.text import Say
 
 _FROM_A_SAVE = "name the newest backup with --purges SAVE"
 _BEGAN_ANEW = "has started from an empty state, and does not continue the restored backup"
 
 
-def purges_in_later_save(source: str, head: SaveHead, scratch: Path | None) -> PurgeLists:
+def purges_in_later_save(source: str, head: SaveHead, scratch: Path | None, say: Say) -> PurgeLists:
     """Return the lists in the save that `--purges` names. `head` is that of the restored save. Raises `UserError`."""
     with places.as_folder(source, scratch, say) as folder:
         later, files = read_save(folder)
@@ -62,7 +62,7 @@ def purges_of_real_state(wanted: Topology, real: Home) -> PurgeLists | None:
 
 
 def all_purges(
-    wanted: Topology, home: Home, head: SaveHead, saved: StateSurvey, of_later_save: PurgeLists | None
+    wanted: Topology, home: Home, head: SaveHead, saved: StateSurvey, of_later_save: PurgeLists | None, say: Say
 ) -> PurgeLists:
     """Return the lists of a later save, joined with those of the present state. Say if purges may come back.
 

@@ -15,7 +15,7 @@ import typer
 from zactor.cli.backups.losses import check_losses
 from zactor.cli.backups.purges import all_purges, purges_in_later_save, purges_of_real_state
 from zactor.cli.commands.topology import confirm_removal
-from zactor.cli.common import DEFAULT_FILE, say, shown
+from zactor.cli.common import DEFAULT_FILE, say
 from zactor.cli.takeover import free_hosts
 from zactor.home.folders import CLUSTER, Home, command_name, home_of, make_folder
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, counted, kinds_of, moment_of, read_save
@@ -30,6 +30,7 @@ from zactor.storage.setbacks import SETBACK, Setback
 from zactor.storage.statefolder import DURABLE, REHEARSAL, STATE_NOTE
 from zactor.topology.model import Topology, node_name
 from zactor.values.phrases import plural
+from zactor.values.text import shown
 
 _UNITS_S = {"day": 86_400, "hour": 3600, "minute": 60, "second": 1}
 
@@ -57,13 +58,13 @@ def restore_state(
     given = given_save(folder, head, files, wanted)
     saved = given.saved
     check_kinds(head, folder / STATE, wanted)
-    listed = None if later_save is None else purges_in_later_save(later_save, head, home.folder)
+    listed = None if later_save is None else purges_in_later_save(later_save, head, home.folder, say)
     say(f"the backup is {_age_of(head)}, and will be restored to {_places_of(wanted, home)}")
-    free_hosts(wanted, home)
-    check_losses(head, given.saved, wanted, home, discard)
+    free_hosts(wanted, home, say)
+    check_losses(head, given.saved, wanted, home, discard, say)
     if real is not None and listed is None:
         listed = purges_of_real_state(wanted, real)
-    if purges := all_purges(wanted, home, head, given.saved, listed):
+    if purges := all_purges(wanted, home, head, given.saved, listed, say):
         given = given_save(folder, head, files, wanted, purges)
     has_schedules = any(node.is_workflow for node in wanted.nodes.values()) and has_shards(saved)
     is_foreign = head.topology != wanted.name

@@ -80,7 +80,7 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
             if is_running:
                 with_image(home, copy, left_out)
             else:
-                left_out |= free_hosts(topology, home, with_state=known)
+                left_out |= free_hosts(topology, home, say, with_state=known)
                 copy(0, lambda _wait_s: True)
         if topology.hosts and head.cluster:
             writer.add(CLUSTER, SizedPieces(len(head.cluster), [head.cluster.encode()]))

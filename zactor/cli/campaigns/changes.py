@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from zactor.cli.change_texts import InputTexts
 from zactor.cli.commands.replay import watch_replay
 from zactor.cli.commands.runs import recordings_of
-from zactor.cli.common import OK, say, shown
+from zactor.cli.common import OK, say
 from zactor.cli.replaycode import instances_of
 from zactor.cli.sim_log import printing_log
 from zactor.debug import capture
@@ -44,7 +44,7 @@ from zactor.trials.rare_changes import ChangeRarity
 from zactor.trials.recorded_sim import run_recorded
 from zactor.trials.story import WIDTH_MAX
 from zactor.values.phrases import counted, shortened
-from zactor.values.text import one_line
+from zactor.values.text import one_line, shown
 
 ACTORS_MAX = 5
 """The most actors whose last changes follow a broken invariant. Each costs a replay."""

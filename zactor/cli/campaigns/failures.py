@@ -1,4 +1,4 @@
-"""Keeps a failed seed as a bundle, shrinks it, and runs a bundle again."""
+"""Prints a failed seed and its shrinking, and runs a bundle again."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.account.troubles import Trouble
+from zactor.cli.campaigns.bundles import FAILURES, as_repetition, bundles_of, recurrence_text
 from zactor.cli.campaigns.changes import (
     StoryChanges,
     is_of_invariant,
@@ -21,9 +22,9 @@ from zactor.cli.campaigns.changes import (
 from zactor.cli.campaigns.progress import clear_progress, show_progress
 from zactor.cli.campaigns.seeds import name_of
 from zactor.cli.campaigns.summary import line_of, reason_of
-from zactor.cli.common import FAILED, OK, STANDARD, VIOLATION, home_for, print_json, say, shown
+from zactor.cli.common import FAILED, OK, STANDARD, VIOLATION, print_json, say
 from zactor.cli.sim_log import printing_log
-from zactor.home.folders import command_name, make_folder
+from zactor.home.folders import command_name
 from zactor.sim import runner
 from zactor.sim.bundle import FORMAT, Bundle
 from zactor.sim.heap import SECOND_NS
@@ -34,34 +35,11 @@ from zactor.trials.causes import examine, located
 from zactor.trials.recorded_sim import note_place, run_recorded
 from zactor.trials.story import story_of
 from zactor.values.phrases import counted
+from zactor.values.text import shown
 from zactor.version import VERSION
-
-FAILURES = ("violation", "stuck")
-"""The verdicts for which a bundle is written."""
 
 AGAIN = "-again"
 """The end of the name of the folder for a bundle's run in which the bundle's failure has not happened."""
-
-
-def bundles_of(topology: Topology, folder: Path | None) -> Path:
-    """Return the folder for a topology's bundles and their recordings."""
-    return home_for(topology, folder).folder / "sim"
-
-
-def keep(topology: Topology, plan: SeedPlan, result: SeedResult, folder: Path) -> Path:
-    """Write the bundle of a failure into a folder, and return its path."""
-    make_folder(folder)
-    path = folder / f"{name_of(result.seed)}.json"
-    bundle = Bundle(
-        version=VERSION,
-        file=topology.file,
-        text=topology.text,
-        plan=plan,
-        result=result,
-        command=f"{command_name()} sim {shlex.quote(shown(path))}",
-    )
-    bundle.write(path)
-    return path
 
 
 def print_result(result: SeedResult, *, as_json: bool, troubles: Iterable[Trouble] | None = None) -> None:
@@ -175,12 +153,7 @@ def run_again(
             result = runner.run(topology, plan, listen)
         else:
             result = run_recorded(topology, plan, kept, listen, folder_for=folder_for)
-    if result.verdict == "idle":  # a bundle has only to try its failure, and a shrunk run is always short
-        result = msgspec.structs.replace(result, verdict="ok", because="")
-    if result.verdict == "ok" and not bundle.is_of_this_release:
-        because = f"the run passes, but under zactor {bundle.version} its faults may have met other messages"
-        result = msgspec.structs.replace(result, verdict="unknown", because=because)
-    result = located(topology, plan, result)
+    result = located(topology, plan, as_repetition(result, bundle))
     recorded = folder_for(result)
     is_shrinking = smaller and result.verdict in FAILURES
     if story and not as_json and not is_shrinking:
@@ -190,7 +163,7 @@ def run_again(
         say(f"the run differs from that of {shown(path)}, perhaps only because zactor {bundle.version} made that one")
     elif result.trace != bundle.result.trace:
         say(f"the run differs from that of {shown(path)}: the code, its settings or a model have changed since then")
-    say(_recurrence_text(result, bundle, path))
+    say(recurrence_text(result, bundle, path))
     if is_shrinking:
 
         def save(smallest: SeedPlan, its_result: SeedResult) -> None:
@@ -214,19 +187,6 @@ def run_again(
     if result.verdict in FAILURES:
         return VIOLATION
     return OK if result.verdict == "ok" else FAILED
-
-
-def _recurrence_text(result: SeedResult, bundle: Bundle, path: Path) -> str:
-    """Return whether the failure of a bundle has happened again in a run with this result, as a sentence."""
-    failure = f"the failure in {shown(path)}"
-    if is_same_failure(result, bundle.result):
-        return f"{failure} still happens"
-    if result.verdict in FAILURES:
-        before, *_ = reason_of(bundle.result).strip().splitlines()
-        return f"the run still fails, but in another way; {failure} was: {before}"
-    if result.verdict == "ok":
-        return f"{failure} no longer happens; other timing could hide it, so run more seeds, too"
-    return f"it is not known whether {failure} still happens"
 
 
 def _print_story(topology: Topology, plan: SeedPlan, result: SeedResult, *, changes: bool) -> None:

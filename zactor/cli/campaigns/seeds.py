@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
-from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, redirect_stderr, redirect_stdout, suppress
 from itertools import islice
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -20,7 +20,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from zactor.cli.sim_log import printing_log
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
@@ -135,11 +134,14 @@ def run_seed(
 
 
 def in_this_process(
-    topology: Topology, numbers: Iterable[int], options: SeedOptions, *, story: bool, as_json: bool
+    topology: Topology,
+    numbers: Iterable[int],
+    options: SeedOptions,
+    listening: Callable[[], AbstractContextManager[Callable[[Log], None] | None]] = nullcontext,
 ) -> Generator[SeedReport, None, None]:
-    """Run one seed after the other. With `story`, print their log events."""
+    """Run one seed after the other. `listening` gives each a listener for its log events."""
     for number in numbers:
-        with _never_swallowing_ctrl_c(), printing_log(as_json=as_json) if story else nullcontext() as listen:
+        with _never_swallowing_ctrl_c(), listening() as listen:
             report = run_seed(topology, number, options, listen)
         yield report
 
@@ -190,7 +192,7 @@ def in_workers(
             outcome = waiting[0].result()
             waiting.popleft()
             if outcome.report is None:
-                yield from in_this_process(topology, [outcome.number], options, story=False, as_json=False)
+                yield from in_this_process(topology, [outcome.number], options)
                 continue
             print(outcome.output, end="", flush=True)
             print(outcome.errors, end="", file=sys.stderr)

@@ -8,7 +8,6 @@ from pathlib import Path
 
 from zactor.account.troubles import Trouble
 from zactor.cli.campaigns.unexplained import trouble_lines, verdict_text
-from zactor.cli.common import shown
 from zactor.sim import runner
 from zactor.sim.failure import FailurePlace
 from zactor.sim.heap import SECOND_NS
@@ -18,7 +17,7 @@ from zactor.sim.tally import DigitHistogram, Tally
 from zactor.trials.coverage import CodeCoverage, HandlerPlace
 from zactor.units import format_duration
 from zactor.values.phrases import counted, plural
-from zactor.values.text import one_line
+from zactor.values.text import one_line, shown
 
 
 def line_of(result: SeedResult, troubles: Iterable[Trouble] | None = None) -> str:

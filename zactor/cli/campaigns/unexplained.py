@@ -1,4 +1,4 @@
-"""The account of a campaign: prints each kind of trouble once, and judges what only all seeds together can show."""
+"""The account of a campaign: notes each kind of trouble once, and judges what only all seeds together can show."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from zactor.account.expectations import Expectations
 from zactor.account.troubles import KINDS_MAX, Trouble
-from zactor.cli.common import say
 from zactor.sim.runner import SeedResult
 from zactor.sim.seen import UNEXPLAINED
 from zactor.topology.trials import Trial
@@ -68,10 +67,10 @@ class CampaignAccount:
         if len(self._remarks) > REMARKS_MAX:
             yield f"  and {len(self._remarks) - REMARKS_MAX} more, which --json has"
 
-    def say_unused(self) -> None:
+    def unused_allowances(self) -> Iterator[str]:
         """Name the entries of `allow` that have allowed nothing. Their trouble may be rare, so that fails nothing."""
         for sentence in self._expectations.unused(self._trial.allow, self._kinds.values()):
-            say(f"sim.allow: {sentence}")
+            yield f"sim.allow: {sentence}"
 
     def last_lines(self, seeds: int) -> Iterator[str]:
         """Yield the remarks, and the line that repeats the count of the troubles, if there are any."""

@@ -27,7 +27,6 @@ from zactor.cli.common import (
     print_json,
     recorded,
     say,
-    shown,
     with_notices_said,
 )
 from zactor.home.folders import Home, command_name, file_of
@@ -36,7 +35,8 @@ from zactor.plugins.apart import quietly
 from zactor.sim import runner
 from zactor.sim.seen import UNEXPLAINED
 from zactor.topology.model import Topology, check_runs_live
-from zactor.trials.chaos import ChaosResult, ChaosTrial, Say, on_a_copy
+from zactor.trials.chaos import ChaosResult, ChaosTrial, on_a_copy
+from zactor.values.text import Say, shown
 
 app = typer.Typer()
 

@@ -18,7 +18,6 @@ from zactor.cli.common import (
     SinceOption,
     TopologyOption,
     UntilOption,
-    is_like,
     say,
 )
 from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
@@ -27,6 +26,7 @@ from zactor.debug.request.folding import folded
 from zactor.debug.request.reading import read_request
 from zactor.debug.request.sentences import folds_text
 from zactor.errors import UserError
+from zactor.topology.model import is_like
 
 app = typer.Typer()
 

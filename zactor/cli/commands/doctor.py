@@ -27,7 +27,7 @@ import msgspec
 import typer
 
 import zactor
-from zactor.cli.common import FAILED, DirOption, JsonOption, print_json, print_table, shown
+from zactor.cli.common import FAILED, DirOption, JsonOption, print_json, print_table
 from zactor.errors import UserError
 from zactor.home.folders import SOCKETS, Home, command_name, runtime_folder
 from zactor.live.net.openfiles import CROWDED, PER_CLIENT, PLENTY
@@ -49,6 +49,7 @@ from zactor.system.processes import own_processes
 from zactor.system.sockets import trouble_with_sockets
 from zactor.system.support import IS_LINUX, SYSTEM_NAME, require_linux_or_macos
 from zactor.units import format_size
+from zactor.values.text import shown
 from zactor.version import VERSION
 
 app = typer.Typer()

@@ -34,7 +34,6 @@ from zactor.cli.common import (
     load_file,
     say,
     seconds,
-    shown,
 )
 from zactor.cli.exportfiles import OBJECT_KINDS, ManifestFiles, advice_on_leftovers, names_of, write_all
 from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
@@ -61,6 +60,7 @@ from zactor.servers.http.tokens import is_token
 from zactor.topology.instances import workflows_in
 from zactor.topology.model import Topology
 from zactor.upgrades.state_checks import state_checks
+from zactor.values.text import shown
 from zactor.version import VERSION
 
 app = typer.Typer(no_args_is_help=True)

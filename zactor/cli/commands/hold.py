@@ -19,7 +19,6 @@ from zactor.cli.common import (
     StopTimeoutOption,
     TimeoutOption,
     find_running,
-    is_like,
     print_json,
     print_table,
     say,
@@ -31,7 +30,7 @@ from zactor.errors import Failure, UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.backup.hold import DUE_WORK, ON_HOLD, DueWork, is_held
 from zactor.launchers.control import ReleaseHold
-from zactor.topology.model import NodeSpec
+from zactor.topology.model import NodeSpec, is_like
 from zactor.values.phrases import counted
 
 app = Commands(no_args_is_help=True)

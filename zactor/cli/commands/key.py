@@ -24,7 +24,6 @@ from zactor.cli.common import (
     print_json,
     print_table,
     say,
-    shown,
 )
 from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
@@ -38,6 +37,7 @@ from zactor.live.world import Book
 from zactor.plugins.apart import apart
 from zactor.servers.http.tokens import hash_of_token, is_token, new_token
 from zactor.topology.model import NAME_LENGTH_MAX, Topology, node_name
+from zactor.values.text import shown
 
 app = Commands()
 

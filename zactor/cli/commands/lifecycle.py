@@ -158,7 +158,7 @@ def _check_and_ask(
         outcome = ask_launcher_of(home, lock, Nodes(verb, tuple(nodes), timeout_s))
         print_outcome(outcome)
     else:
-        command = ReleaseCommand(home, lock, shlex.join([verb, *(nodes or ["--changed"])]), timeout_s)
+        command = ReleaseCommand(home, lock, shlex.join([verb, *(nodes or ["--changed"])]), timeout_s, say)
         with command.alone(is_dry=is_dry):
             before = command.running()
             present = present_code(before) if before is not None and command.has_releases else None
@@ -209,7 +209,7 @@ def _load_code(
         request = replace(request, timeout_s=with_stops(timeout_s, running, meant))
     wanted, codes = _wanted(running, present, meant, survey, verb, is_changed=is_changed)
     if meant:
-        warn_after_return(command.store, wanted)
+        warn_after_return(command.store, wanted, say)
         warn_of_launcher(home, lock, wanted.topology)
     changes = [NodeChange("~" if verb == "restart" else "+", name) for name in meant]
     if verb == "restart":
@@ -240,7 +240,7 @@ def _load_code(
     with command.recorded(wanted, meant, is_whole=is_changed) as outcome:
         if not is_changed:  # a node that starts in a running process imports from that process's code
             command.use_code(codes)
-        plan.carry_out(take, outcome)
+        plan.carry_out(take, outcome, print_outcome)
         if is_changed and not outcome.failed:
             command.use_code(codes)
     outcome.failed |= unreached

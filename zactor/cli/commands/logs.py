@@ -26,7 +26,6 @@ from zactor.cli.common import (
     SinceOption,
     TopologyOption,
     UntilOption,
-    is_like,
     print_json,
     say,
 )
@@ -41,6 +40,7 @@ from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.kernel.events import LEVELS
 from zactor.message import parse_id
+from zactor.topology.model import is_like
 from zactor.tracing.w3c import trace_id_in
 from zactor.values.phrases import plural
 from zactor.values.terminal_guard import unguarded

@@ -14,7 +14,7 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.common import DEFAULT_FILE, LOAD_S_MAX, HttpOption, say, shown, write_file
+from zactor.cli.common import DEFAULT_FILE, LOAD_S_MAX, HttpOption, say, write_file
 from zactor.cli.examples import example_files
 from zactor.cli.main import stand_ins
 from zactor.cli.system_copies import SYSTEMS, copy_of, fill
@@ -25,7 +25,7 @@ from zactor.plugins import registry
 from zactor.plugins.apart import apart
 from zactor.plugins.libraries import LIBRARIES, installer, lack_of
 from zactor.topology.model import file_and_class
-from zactor.values.text import did_you_mean
+from zactor.values.text import did_you_mean, shown
 
 app = typer.Typer()
 

@@ -12,17 +12,7 @@ import typer
 
 from zactor.cli import terminal
 from zactor.cli.client import TopologyClient, with_client
-from zactor.cli.common import (
-    DirOption,
-    JsonOption,
-    NodeOption,
-    TopologyOption,
-    is_like,
-    lost_line,
-    print_json,
-    print_table,
-    say,
-)
+from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, lost_line, print_json, print_table, say
 from zactor.cli.node_reports import SHARD_REPORTS
 from zactor.clients.addresses import node_of
 from zactor.clients.node_states import NodeRow, reports_in, states
@@ -32,6 +22,7 @@ from zactor.kernel.addresses import parse_address, shard_of
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.formats.reports import LimitCounts, MessageBooks, PauseReport, ProcessInspection
 from zactor.live.book import Book
+from zactor.topology.model import is_like
 from zactor.values.phrases import shortened
 from zactor.values.text import harmless, one_line
 

@@ -16,7 +16,7 @@ from zactor.cli.backups.checking import check_save
 from zactor.cli.backups.restoring import restore_state
 from zactor.cli.backups.saving import save_state
 from zactor.cli.commands.topology import stopped_topology
-from zactor.cli.common import DEFAULT_FILE, DirOption, TopologyOption, find_running, home_for, say, shown
+from zactor.cli.common import DEFAULT_FILE, DirOption, TopologyOption, find_running, home_for, say
 from zactor.cli.invocation import CURRENT
 from zactor.errors import UserError
 from zactor.home.folders import AlreadyRunning, Home, NotRunning
@@ -28,6 +28,7 @@ from zactor.live.commandline import hide_secrets_of_urls
 from zactor.topology.hosts import off_hosts
 from zactor.topology.model import Topology
 from zactor.topology.values import is_name
+from zactor.values.text import shown
 from zactor.values.urls import is_misspelled_url, is_url
 
 app = typer.Typer()

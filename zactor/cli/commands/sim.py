@@ -9,7 +9,8 @@ import os
 import re
 import time
 from collections.abc import Generator, Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -34,6 +35,7 @@ from zactor.cli.common import (
     seconds,
     with_notices_said,
 )
+from zactor.cli.sim_log import printing_log
 from zactor.debug import capture
 from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
@@ -170,7 +172,8 @@ def sim(
     if jobs > 1 and not story:
         reports = in_workers(given, topology, in_time, options, jobs)
     else:
-        reports = in_this_process(topology, in_time, options, story=story and not changes, as_json=as_json)
+        listening = partial(printing_log, as_json=as_json) if story and not changes else nullcontext
+        reports = in_this_process(topology, in_time, options, listening)
     if changes:
         reports = _with_stories(topology, reports, as_json=as_json)
     goal = f"--for {budget}" if budget else f"{numbers.stop - numbers.start:,} in all"

@@ -24,22 +24,14 @@ import typer
 
 from zactor.cli import terminal
 from zactor.cli.client import TopologyClient, with_client
-from zactor.cli.common import (
-    DirOption,
-    JsonOption,
-    NodeOption,
-    TopologyOption,
-    is_like,
-    print_json,
-    print_table,
-    seconds,
-)
+from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, print_json, print_table, seconds
 from zactor.clients.node_states import NodeRow, actor_in, reports_in, states
 from zactor.errors import UserError
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.formats.reports import ActorReport, HistogramReport, MeasuresReport, ProcessInspection, UsageReport
 from zactor.kernel.metrics import quantile
 from zactor.system.terminal import takes_escapes
+from zactor.topology.model import is_like
 from zactor.values.terminal_guard import unguarded
 from zactor.values.text import harmless
 

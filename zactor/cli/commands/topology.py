@@ -42,7 +42,6 @@ from zactor.cli.common import (
     recorded,
     say,
     seconds,
-    shown,
     with_stops,
     write_out,
 )
@@ -65,9 +64,10 @@ from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology, check_runs_live
 from zactor.values.phrases import counted, plural
+from zactor.values.text import shown
 
 if TYPE_CHECKING:
-    from zactor.cli.deploys.starting import UpFlags
+    from zactor.cli.deploys.arguments import UpFlags
     from zactor.cli.deploys.wanted import WantedRelease
     from zactor.cli.watch.watcher import ProjectWatcher
 
@@ -170,8 +170,8 @@ def up(
         run_launcher(file)
         return
     with uncollected():
-        from zactor.cli.deploys import starting
-        from zactor.cli.deploys import wanted as releases
+        from zactor.cli.deploys import arguments
+        from zactor.cli.deploys.wanted import of_store
         from zactor.cli.launch import part, run_up
         from zactor.launchers.forkserver import ForkServer
         from zactor.launchers.state.memory import Consent
@@ -192,7 +192,7 @@ def up(
             "not as `-` or `@-`"
         )
     dropped = tuple(drop_field or ())
-    starting.check_flags(
+    arguments.check_flags(
         code=code, watch=watch, back=back, accepted=accepted, inline=inline, take=take, dropped=dropped
     )
     began_ns = time.time_ns()
@@ -202,9 +202,9 @@ def up(
     # The fork server does its imports while this process reads the topology.
     prepared = None if dry_run or inline or not CAN_FORK else ForkServer.spawned()
     with contextlib.nullcontext() if inline else uncollected():
-        kept_in = releases.home_with_releases(file, folder, set_ or ()) if back or accepted else None
-        wanted = None if kept_in is None else releases.of_store(kept_in, set_ or (), goes_back=back)
-        wanted = wanted or releases.of_files(
+        kept_in = arguments.home_with_releases(file, folder, set_ or ()) if back or accepted else None
+        wanted = None if kept_in is None else of_store(kept_in, set_ or (), say, goes_back=back)
+        wanted = wanted or arguments.of_files(
             given_file(file, set_ or (), http), began_ns, inline=inline, limit_s=limit_s
         )
     if wanted.topology.hosts and not inline and not dry_run:
@@ -228,7 +228,7 @@ def up(
 
         order = ReloadOrder(str(file), home.name, str(home.folder), tuple(set_ or ()), record, timeout, http_port=http)
         watcher = ProjectWatcher(order, wanted.topology, began_ns, is_quiet=quiet)
-    flags = starting.UpFlags(
+    flags = arguments.UpFlags(
         file, consent, dropped, startup_s, limit_s, began_s, is_whole=code or watch, is_dry=dry_run, yes=yes, hold=hold
     )
     launch = functools.partial(
@@ -247,11 +247,11 @@ def _take_over(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callab
     from zactor.cli.deploys.starting import after_takeover, check_stored, prepare_launch
     from zactor.cli.takeover import find_left
 
-    release = prepare_launch(home, wanted, flags.dropped, flags.consent)
+    release = prepare_launch(home, wanted, flags.dropped, flags.consent, say)
     topology = wanted.topology
-    left = find_left(topology, home, may_start=flags.yes)
+    left = find_left(topology, home, say, may_start=flags.yes)
     if flags.yes and (left is None or left.changes):
-        check_stored(home, wanted, flags.consent, flags.dropped, may_erase=True)
+        check_stored(home, wanted, flags.consent, flags.dropped, say, may_erase=True)
     if left is not None:
         wanted.topology = after_takeover(topology, left.topology, left.changes)
         wanted.end_consents()
@@ -266,9 +266,9 @@ def _start(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[.
     from zactor.cli.deploys.starting import check_stored, prepare_launch
     from zactor.cli.prometheus import bound
 
-    release = prepare_launch(home, wanted, flags.dropped, flags.consent)
+    release = prepare_launch(home, wanted, flags.dropped, flags.consent, say)
     topology = wanted.topology
-    check_stored(home, wanted, flags.consent, flags.dropped, may_erase=flags.yes)
+    check_stored(home, wanted, flags.consent, flags.dropped, say, may_erase=flags.yes)
     if flags.hold:
         _begin_hold(topology, home, None, is_dry=flags.is_dry)
     if flags.is_dry:
@@ -403,7 +403,7 @@ def _end_on_hosts(topology: Topology, home: Home, lock: LockFile, delete_state: 
     from zactor.cli.takeover import end_all
     from zactor.launchers.state.memory import forget
 
-    away = end_all(topology, home, forget=delete_state)
+    away = end_all(topology, home, say, forget=delete_state)
     _wait_until_released(home, lock, _patience_s(topology))
     if delete_state:
         forget(home)

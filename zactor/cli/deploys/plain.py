@@ -6,15 +6,13 @@ Only the nodes that start, and the workflows, get the user's present code.
 from __future__ import annotations
 
 import time
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from zactor.cli import apply
 from zactor.cli.common import OK, say
-from zactor.cli.deploys.partial import for_changes, without_code
-from zactor.cli.deploys.plan import UP, PlannedChange
-from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
+from zactor.cli.deploys.plain_up import UpPlan, check_up, plan_up
+from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.home.folders import Home, LockFile
 from zactor.launchers.changes import NodeChange, new
@@ -23,26 +21,10 @@ from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.live.commandline import hide_overrides
 from zactor.plugins import kept_code
-from zactor.topology.model import Topology, with_code
+from zactor.topology.model import with_code
 from zactor.topology.placement import staying
-from zactor.upgrades.new_code import CodeSurvey, new_code, survey_code
+from zactor.upgrades.new_code import new_code, survey_code
 from zactor.values.text import harmless
-
-
-class _UpPlan(NamedTuple):
-    """What a plain `up` does: it applies `topology`, and then restarts the workflows with new code, the `reloads`."""
-
-    topology: Topology
-    plan: ChangePlan
-    survey: CodeSurvey
-    reloads: list[NodeChange]
-    note: str
-
-    @property
-    def changes(self) -> tuple[NodeChange, ...]:
-        """The nodes that start, stop or restart."""
-        changed = {each.node for each in self.plan.changes}
-        return (*self.plan.changes, *(each for each in self.reloads if each.node not in changed))
 
 
 def change_running(
@@ -60,11 +42,11 @@ def change_running(
     """
     hide_overrides()
     started_s = time.monotonic()
-    command = ReleaseCommand(home, lock, "up", timeout_s)
+    command = ReleaseCommand(home, lock, "up", timeout_s, say)
     planned: list[NodeChange] = []
     with command.alone(), kept_code.viewing(wanted.present and wanted.present.code):
-        up = _plan_up(command, wanted, consent)
-        _check_up(command, wanted, up, consent, may_erase=may_erase)
+        up = plan_up(command, wanted, lambda each: apply.preview(each, home, lock, timeout_s, consent))
+        check_up(command, wanted, up, consent, may_erase=may_erase)
         code = wanted.present.id if wanted.present is not None and command.has_releases else None
         reloaded = {each.node for each in up.reloads}
         homes = [each.name for each in up.topology.processes_with(reloaded)]
@@ -109,12 +91,12 @@ def show_changes(
         _show(ChangePlan(started, notes=tuple(custodian.plan_launch(topology, consent, {}).state.notes)))
         apply.say_dry(started)
         return OK
-    command = ReleaseCommand(home, lock, "up", timeout_s)
+    command = ReleaseCommand(home, lock, "up", timeout_s, say)
     with kept_code.viewing(wanted.present and wanted.present.code):
-        up = _plan_up(command, wanted, consent)
+        up = plan_up(command, wanted, lambda each: apply.preview(each, home, lock, timeout_s, consent))
         notes = (*up.plan.notes, up.note) if up.note else up.plan.notes
         _show(replace(up.plan, changes=up.changes, notes=notes))
-        _check_up(command, wanted, up, consent, may_erase=may_erase)
+        check_up(command, wanted, up, consent, may_erase=may_erase)
     if changes := (*up.changes, *up.plan.following):
         apply.say_dry(changes)
     else:
@@ -122,40 +104,8 @@ def show_changes(
     return OK
 
 
-def _plan_up(command: ReleaseCommand, wanted: WantedRelease, consent: Consent) -> _UpPlan:
-    home = command.home
-    running = command.running()
-    if command.has_releases:
-        wanted.take_over_from(home, running, is_running=True)
-    topology = wanted.topology if command.has_releases else without_code(wanted.topology)
-    plan = apply.preview(topology, home, command.lock, command.timeout_s, consent)
-    survey = survey_code(home)
-    if running is not None and command.has_releases:
-        topology = for_changes(staying(topology, running), running, plan.changes, survey)
-        if any(each.reload for each in topology.processes):
-            plan = apply.preview(topology, home, command.lock, command.timeout_s, consent)
-    return _UpPlan(topology, plan, survey, *new_code(survey, topology))
-
-
-def _check_up(
-    command: ReleaseCommand, wanted: WantedRelease, up: _UpPlan, consent: Consent, *, may_erase: bool
-) -> None:
-    """Raise `Refused` if the nodes that start would lose messages, or cannot load their stored state."""
-    if not up.changes:
-        return
-    warn_after_return(command.store, wanted)
-    codes = {process.code for process in wanted.topology.processes}
-    with_old_code = [each for each in up.topology.processes if each.code and each.code not in codes]
-    staying_old = {name for each in with_old_code for name in each.instance_names}
-    loading = {each.node for each in up.plan.changes if each.sign != "-" and each.node not in staying_old}
-    loading.update(each.node for each in up.reloads)
-    running = command.running() or up.topology
-    after = replace(wanted, topology=up.topology)
-    PlannedChange(UP, command, running, after, up.survey, up.changes, loading, consent, may_erase=may_erase).check()
-
-
 def _carry_out(
-    command: ReleaseCommand, up: _UpPlan, consent: Consent, code: str | None, planned: list[NodeChange]
+    command: ReleaseCommand, up: UpPlan, consent: Consent, code: str | None, planned: list[NodeChange]
 ) -> RequestOutcome:
     """Apply the topology, and restart the workflows with `code`. Add the changes to `planned` as they are made."""
     home = command.home

@@ -11,8 +11,6 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from zactor.cli.apply import print_outcome
-from zactor.cli.common import say
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.returning import as_stored, check_return, is_return
 from zactor.cli.deploys.wanted import WantedRelease
@@ -30,6 +28,7 @@ from zactor.upgrades.deploy_steps import DeployStep, UnknownMessage, steps_of
 from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
 from zactor.upgrades.new_code import CodeSurvey, changed_paths, remove_bytecode, syntax_errors
 from zactor.upgrades.state_checks import state_checks
+from zactor.values.text import Say
 
 
 class CommandPart(NamedTuple):
@@ -89,8 +88,13 @@ class PlannedChange:
         if self.part.is_whole:
             self.wanted.check_unchanged()
 
-    def carry_out(self, take: Callable[[DeployStep], RequestOutcome], outcome: RequestOutcome) -> None:
-        """Take one step after the other until one halts the change. Print each outcome, and add it to `outcome`."""
+    def carry_out(
+        self,
+        take: Callable[[DeployStep], RequestOutcome],
+        outcome: RequestOutcome,
+        show: Callable[[RequestOutcome], None],
+    ) -> None:
+        """Take one step after the other until one halts the change. Show each outcome, and add it to `outcome`."""
         running = self.running
         for step in self._steps:
             taken = self._wait_for_outboxes(running, step)
@@ -101,13 +105,13 @@ class PlannedChange:
                 left = step.later
                 # Each step starts all nodes that are down, but a later step brings the code that may repair these.
                 taken = taken.without(left)
-            print_outcome(taken.without(outcome.not_done()))
+            show(taken.without(outcome.not_done()))
             outcome.failed |= taken.failed
             outcome.cut_short |= taken.cut_short
             outcome.late |= taken.late
             if self.command.halts.judge(taken, left):
                 if left:
-                    say(f"not changed, since an earlier step has failed: {listing(left)}")
+                    self.command.say(f"not changed, since an earlier step has failed: {listing(left)}")
                 return
             running = step.topology
 
@@ -148,7 +152,7 @@ class PlannedChange:
         way_on = self.part.way_on if misfits or self.part is UP else ""
         _refuse([*unhandled, *misfits], way_on.format(zactor=command_name()))
         for line in layouts.warnings:
-            say(line)
+            self.command.say(line)
 
     # --- the state
     def _check_state(self) -> None:
@@ -160,7 +164,14 @@ class PlannedChange:
         answering = self._answering(names) if self.part.is_whole else set()
         if goes_back:
             check_return(
-                command.home, wanted, names, command.timeout_s, answering, self.dropped, may_erase=self.may_erase
+                command.home,
+                wanted,
+                names,
+                command.timeout_s,
+                answering,
+                self.dropped,
+                command.say,
+                may_erase=self.may_erase,
             )
             return
         for topology in wanted.by_code(names):
@@ -170,6 +181,7 @@ class PlannedChange:
                     topology,
                     tried,
                     command.timeout_s,
+                    command.say,
                     is_strict=is_strict,
                     may_erase=self.may_erase,
                     command=wanted.command if self.part is DEPLOY else command.words,
@@ -188,7 +200,7 @@ class PlannedChange:
         for topology in self.wanted.by_code(names):
             own = sorted(topology.homes().keys() & names)
             for line in check_machines(home, self.running, topology, own, self.survey.stopped, self.command.timeout_s):
-                say(line)
+                self.command.say(line)
 
     def _answering(self, names: set[str]) -> set[str]:
         """Return the instances that must show their state, since all processes of their node answer."""
@@ -258,6 +270,7 @@ def check_states(
     topology: Topology,
     nodes: Collection[str],
     timeout_s: float,
+    say: Say,
     *,
     is_strict: bool = False,
     may_erase: bool = False,

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterator
 
-from zactor.cli.common import say
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.time_limit import if_late
 from zactor.errors import UserError
@@ -17,18 +16,20 @@ from zactor.launchers.releases.kept_topology import changed_secrets
 from zactor.launchers.releases.running import writing
 from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, way_on
 from zactor.topology.model import Topology, keeps_code
+from zactor.values.text import Say
 
 
 class ReleaseCommand:
     """A command that may make a release of a running topology. `words` name it for people, as in `up --code`."""
 
-    def __init__(self, home: Home, lock: LockFile, words: str, timeout_s: float) -> None:
+    def __init__(self, home: Home, lock: LockFile, words: str, timeout_s: float, say: Say) -> None:
         self.home = home
         self.lock = lock
         self.timeout_s = timeout_s
         self.store = ReleaseStore(home, say)
         self.release: Release | None = None
         self.words = words
+        self.say = say
 
     @property
     def halts(self) -> Halts:
@@ -72,7 +73,7 @@ class ReleaseCommand:
             return
         before = self.running()
         if wanted.present is not None and wanted.present.warning:
-            say(wanted.present.warning)
+            self.say(wanted.present.warning)
         with writing(self.home):
             for code in wanted.codes.values():
                 self.store.keep(code)
@@ -97,7 +98,7 @@ class ReleaseCommand:
             raise
         except BaseException:  # the launcher may still finish its step, so the outcome is left open
             if self.release is not None:
-                say(f"release {self.release.number} has stopped halfway; {way_on(self.release)}")
+                self.say(f"release {self.release.number} has stopped halfway; {way_on(self.release)}")
             raise
         failures = (f"{name}: {outcome.failed[name]}" for name in outcome.not_done())
         self._end(next(failures, "").partition("\n")[0])
@@ -114,7 +115,7 @@ class ReleaseCommand:
         ask_launcher(self.home, UseCode({}, self.timeout_s))
 
 
-def warn_after_return(store: ReleaseStore, wanted: WantedRelease) -> None:
+def warn_after_return(store: ReleaseStore, wanted: WantedRelease, say: Say) -> None:
     """Warn if a command is about to load the user's files, from which an operator has gone back."""
     latest = store.latest()
     if latest is None or not latest.has_returned or wanted.present is None:

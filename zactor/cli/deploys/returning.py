@@ -9,7 +9,6 @@ from fnmatch import fnmatchcase
 
 from msgspec.structs import replace
 
-from zactor.cli.common import say
 from zactor.cli.deploys.wanted import WantedRelease, known_instances
 from zactor.errors import Refused, UserError
 from zactor.home.folders import Home, command_name
@@ -20,6 +19,7 @@ from zactor.topology.model import node_name
 from zactor.topology.resizes import placed, predecessors
 from zactor.upgrades.state_checks import ReturnVerdict, state_checks
 from zactor.values.droppable_fields import owner_in
+from zactor.values.text import Say
 
 _FIELD = re.compile(r"\w+\.\w+")
 
@@ -54,7 +54,7 @@ def is_return(store: ReleaseStore, wanted: WantedRelease, dropped: Collection[st
     return found and latest is not None and not latest.has_returned
 
 
-def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent) -> None:
+def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent, say: Say) -> None:
     """Name what `up --back` cannot undo. Raise `Refused` if a node would go on with the state of another node."""
     if wanted.restores is None:
         return
@@ -115,6 +115,7 @@ def check_return(
     timeout_s: float,
     answering: Collection[str] | None,
     dropped: Collection[str],
+    say: Say,
     *,
     may_erase: bool,
 ) -> None:

@@ -3,23 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from pathlib import Path
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zactor.cli.common import say
 from zactor.cli.deploys.partial import without_code
 from zactor.cli.deploys.releasing import warn_after_return
 from zactor.cli.deploys.returning import (
     as_stored,
-    check_field_names,
     check_leftovers,
     check_return,
     is_return,
 )
 from zactor.cli.deploys.wanted import WantedRelease
-from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import NodeChange, is_named
 from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
@@ -28,60 +23,23 @@ from zactor.launchers.releases.kept_topology import changed_secrets
 from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.releases.store import DONE, ReleaseStore, way_on
 from zactor.launchers.state.custodian import last_run
-from zactor.launchers.state.memory import NO_CONSENT, Consent
+from zactor.launchers.state.memory import Consent
 from zactor.topology.model import Topology, keeps_code
 from zactor.topology.placement import is_inline
+from zactor.values.text import Say
 
 RETURN_S = 30.0
 """The timeout of the check of a return, which for a topology that is down asks no node."""
 
 
-class UpFlags(NamedTuple):
-    """The arguments of `up`. `is_whole` stands for `--code`, and `dropped` for `--drop-field`.
-
-    `limit_s` is the `--timeout` if one is given, which counts from `began_s`.
-    """
-
-    file: Path
-    consent: Consent
-    dropped: tuple[str, ...]
-    startup_s: float
-    limit_s: float | None
-    began_s: float
-    is_whole: bool
-    is_dry: bool
-    yes: bool
-    hold: bool
-
-
-def check_flags(
-    *, code: bool, watch: bool, back: bool, accepted: bool, inline: bool, take: bool, dropped: Collection[str]
-) -> None:
-    """Raise `UserError` for flags of `up` that contradict each other."""
-    given = {"--code": code, "--watch": watch, "--back": back, "--accepted": accepted}
-    chosen = [flag for flag, is_on in given.items() if is_on]
-    if len(chosen) > 1 and (back or accepted):
-        raise UserError(f"{' and '.join(chosen)} select different versions of the code; give only one of them")
-    if inline and (back or accepted):
-        raise UserError(f"--inline can only run the current files, not a stored release; leave out {chosen[0]}")
-    if take and (back or code):
-        raise UserError(
-            f"--take cannot be combined with {chosen[0]}; use two commands: first take over the running processes with "
-            f"`up --take`, and then change their code with `up {chosen[0]}`"
-        )
-    if dropped and (watch or inline or take) and not (accepted or code):
-        raise UserError("--drop-field cannot be combined with --watch, --inline or --take")
-    check_field_names(dropped)
-
-
 def prepare_launch(
-    home: Home, wanted: WantedRelease, dropped: Collection[str], consent: Consent = NO_CONSENT
+    home: Home, wanted: WantedRelease, dropped: Collection[str], consent: Consent, say: Say
 ) -> LaunchRelease | None:
     """Complete the wanted topology by what earlier releases have left, and return its release; None for inline."""
     store = ReleaseStore(home, say)
-    warn_after_return(store, wanted)
-    check_leftovers(home, wanted, consent)
-    wanted.take_over_from(home, store.accepted_if_whole(), is_running=False)
+    warn_after_return(store, wanted, say)
+    check_leftovers(home, wanted, consent, say)
+    wanted.take_over_from(home, store.accepted_if_whole(), say, is_running=False)
     if dropped:
         wanted.topology = with_dropped(wanted.topology, dropped, [each.name for each in wanted.topology.processes])
     wanted.end_consents()
@@ -91,7 +49,7 @@ def prepare_launch(
     unkept = changed_secrets(last, wanted.topology) if last is not None and keeps_code(last) else []
     is_new = True
     if wanted.is_kept and wanted.restores is None:
-        _say_what_starts(store, wanted)
+        _say_what_starts(store, wanted, say)
         latest = store.latest()
         is_new = bool(unkept or wanted.discarded) and latest is not None and latest.outcome == DONE
     return LaunchRelease(
@@ -105,7 +63,7 @@ def prepare_launch(
     )
 
 
-def _say_what_starts(store: ReleaseStore, wanted: WantedRelease) -> None:
+def _say_what_starts(store: ReleaseStore, wanted: WantedRelease, say: Say) -> None:
     latest = store.latest()
     if latest is not None and latest.outcome != DONE:
         say(f"release {latest.number} has stopped halfway, and the nodes start as they last ran; {way_on(latest)}")
@@ -117,7 +75,7 @@ def _say_what_starts(store: ReleaseStore, wanted: WantedRelease) -> None:
 
 
 def check_stored(
-    home: Home, wanted: WantedRelease, consent: Consent, dropped: Collection[str], *, may_erase: bool
+    home: Home, wanted: WantedRelease, consent: Consent, dropped: Collection[str], say: Say, *, may_erase: bool
 ) -> None:
     """Raise `Refused` if the code does not fit the state of a topology that is down."""
     topology = wanted.topology
@@ -128,7 +86,7 @@ def check_stored(
         named = (*consent.adopt, *consent.discard)
         nodes = [node for node in topology.nodes.values() if not is_named(topology, node.name, named)]
         names = [name for node in nodes for name in node.instances()]
-        check_return(home, *as_stored(home, wanted, names, consent), RETURN_S, None, dropped, may_erase=may_erase)
+        check_return(home, *as_stored(home, wanted, names, consent), RETURN_S, None, dropped, say, may_erase=may_erase)
         return
     from zactor.upgrades.state_checks import state_checks
 

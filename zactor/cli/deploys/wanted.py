@@ -6,42 +6,23 @@ import contextlib
 import os
 import re
 from collections.abc import Collection, Iterator, Sequence
-from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
-from msgspec.structs import replace
 
-from zactor.cli.common import (
-    DEFAULT_FILE,
-    STANDARD,
-    find_running,
-    given_file,
-    home_of_file,
-    is_given,
-    loaded,
-    say,
-    shown,
-)
-from zactor.cli.time_limit import time_limit
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, NotRunning, chosen_folder, command_name, file_of, home_of
+from zactor.home.folders import Home, command_name
 from zactor.launchers.changes import listing
 from zactor.launchers.releases.dropped import with_consents, with_dropped_of, without_consents, without_revived
-from zactor.launchers.releases.gathering import QUIET_NS, PresentCode, present_code
+from zactor.launchers.releases.gathering import PresentCode, present_code
 from zactor.launchers.releases.kept_topology import with_secrets
 from zactor.launchers.releases.renames import renamed_again, renamed_back
-from zactor.launchers.releases.running import checksum_of_file
-from zactor.launchers.releases.store import ACCEPTED, FOLDER, Release, ReleaseStore, release_before
+from zactor.launchers.releases.store import Release, ReleaseStore, release_before
 from zactor.launchers.state.memory import StateMemory, read_memory
 from zactor.plugins import kept_code
 from zactor.plugins.kept_code import DamagedCode, KeptCode
-from zactor.topology.model import Topology, file_and_class, with_code
-from zactor.topology.placement import is_inline
+from zactor.topology.model import Topology
 from zactor.topology.resizes import placed
-
-if TYPE_CHECKING:
-    from zactor.topology.loading import GivenTopology
+from zactor.values.text import Say
 
 _STATE_FLAGS = re.compile(r"( --(discard|adopt)-state \S+)+")
 
@@ -82,7 +63,7 @@ class WantedRelease(msgspec.Struct):
             with kept_code.viewing(self.codes.get(code)):
                 yield topology.with_processes(each for each in topology.processes if (each.code or "") == code)
 
-    def take_over_from(self, home: Home, before: Topology | None, *, is_running: bool) -> None:
+    def take_over_from(self, home: Home, before: Topology | None, say: Say, *, is_running: bool) -> None:
         """Add what belongs to the state that the topology `before` leaves: its names and its consents."""
         store = ReleaseStore(home, say)
         if not self.is_kept and before is not None and self.topology.nodes.keys() - before.nodes.keys():
@@ -122,23 +103,7 @@ class WantedRelease(msgspec.Struct):
         raise Refused(f"nothing was changed: somebody edited {names} while zactor was checking the new code; try again")
 
 
-def of_files(
-    given: GivenTopology, began_ns: int, *, inline: bool = False, limit_s: float | None = None
-) -> WantedRelease:
-    """Read a topology and the Python files of its project. `began_ns` is a time before `given` was read."""
-    topology = loaded(given, inline=inline, limit_s=limit_s)
-    if is_inline(topology):
-        return WantedRelease(topology)
-    checksum = checksum_of_file(topology)
-    present = present_code(topology)
-    if present.changed_ns > began_ns - QUIET_NS:  # the classes that were imported may not be those of the kept files
-        with kept_code.viewing(present.code), time_limit(limit_s, "a file with actor classes is still being imported"):
-            topology = given.load()
-    codes = {} if present.code is None else {present.id: present.code}
-    return WantedRelease(with_code(topology, present.id), codes, present, file_checksum=checksum)
-
-
-def of_store(home: Home, overrides: Sequence[str], *, goes_back: bool) -> WantedRelease | None:
+def of_store(home: Home, overrides: Sequence[str], say: Say, *, goes_back: bool) -> WantedRelease | None:
     """Return the release before, or else the accepted one, with today's secrets. None if nothing was accepted yet.
 
     Raises `UserError`.
@@ -202,38 +167,3 @@ def _release_before(home: Home, store: ReleaseStore) -> Release:
             f"nothing was changed: {what}. To list the stored releases, run: {command_name()} runs --releases"
         )
     return found
-
-
-def home_with_releases(file: Path, folder: Path | None, overrides: Sequence[str] = ()) -> Home:
-    """Return the home of the topology in a file. The file may be broken or gone, since it is not what is to run."""
-    if file == STANDARD:
-        return home_of_file(file, folder)
-    if (named := _named_by_variables(file, overrides)) is not None:
-        return home_of(named, folder)
-    path = file_and_class(file)[0]
-    homes = []
-    for accepted in sorted((chosen_folder(folder) or path.parent / ".zactor").glob(f"*/{FOLDER}/{ACCEPTED}")):
-        home = Home(accepted.parents[1], accepted.parents[1].name)
-        topology = ReleaseStore(home, lambda _text: None).accepted_if_whole()
-        if topology is not None and file_of(topology) == str(path.resolve()):
-            homes.append(home)
-    if len(homes) == 1:
-        return homes[0]
-    if file == DEFAULT_FILE and not is_given(file):
-        try:
-            return find_running(None, folder)[0]
-        except NotRunning:
-            raise UserError(f"there is no {shown(file)} in this folder; name a topology file") from None
-    return home_of_file(file, folder)
-
-
-def _named_by_variables(file: Path, overrides: Sequence[str]) -> Topology | None:
-    """Return the name and folder of a file's topology if variables choose the name, as in `name: shop-${stage}`."""
-    variables = [each for each in overrides if "." not in each.partition("=")[0]]
-    if not variables and not os.environ.get("ZACTOR_SET"):
-        return None
-    with contextlib.suppress(UserError):
-        given = given_file(file, variables)
-        if (named := given.only_named()) != replace(given, overrides={}).only_named():
-            return named
-    return None

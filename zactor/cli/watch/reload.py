@@ -18,9 +18,9 @@ import msgspec
 
 from zactor.cli.commands.topology import check_file_on_hosts
 from zactor.cli.common import DEFAULT_TIMEOUT, OK, given_file, recorded, say, seconds, with_stops
+from zactor.cli.deploys.arguments import of_files
 from zactor.cli.deploys.deploying import Deploy
 from zactor.cli.deploys.releasing import ReleaseCommand
-from zactor.cli.deploys.wanted import of_files
 from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
 from zactor.errors import Refused, UserError, ZactorError
 from zactor.home.folders import Home, NotRunning
@@ -91,7 +91,10 @@ class _Reload:
         timeout_s = seconds(order.timeout or DEFAULT_TIMEOUT)
         if not order.timeout:
             timeout_s = with_stops(timeout_s, self._running)
-        return Deploy(ReleaseCommand(self._home, self._lock, "up --watch", timeout_s), wanted).run(is_quiet=True) == OK
+        return (
+            Deploy(ReleaseCommand(self._home, self._lock, "up --watch", timeout_s, say), wanted).run(is_quiet=True)
+            == OK
+        )
 
     def files(self) -> Iterator[str]:
         """Yield the files that the topology and its processes have read."""
