@@ -313,15 +313,15 @@ class ClusterClock(msgspec.Struct):
     def _told(self, values: Any) -> Any:
         """Record a reading of the clock, and return it. A replay returns the recorded values instead."""
         cell = self.cell
-        tap = cell.kernel.tap
-        return values if tap is None else tap.reading(cell, values)
+        return cell.kernel.observers.reading(cell, values)
 
     def now(self) -> Interval:
         """Return the current time as an interval: the true time lies between its `earliest` and its `latest`."""
         cell = self.cell
         kernel = cell.kernel
         interval: Interval = kernel.clock.now()
-        return interval if kernel.tap is None else kernel.tap.reading(cell, interval)
+        recorded: Interval = kernel.observers.reading(cell, interval)
+        return recorded
 
     def after(self, time_ns: int) -> bool:
         """Return whether the given time has certainly passed, for every process."""
@@ -380,8 +380,7 @@ class ClusterClock(msgspec.Struct):
         `is_step` is true, the clock may jump, even backwards.
         """
         kernel = self.cell.kernel
-        if kernel.tap is not None:
-            kernel.output(self.cell, "steer", steering)
+        kernel.output(self.cell, "steer", steering)
         if steering is not None and (by_ns := kernel.clock.first_step_ns(steering)):
             # The actor does not log this itself, since it would have to read the machine's clock for that.
             step = Step(by_ns, "the clock has jumped from this machine's time to the time of its source")

@@ -20,6 +20,7 @@ from unittest.mock import patch
 import msgspec
 
 import zactor
+from zactor.kernel.observers import put_tap
 from zactor.testing import Simulated
 
 ROOT = Path(zactor.__file__).parents[1]
@@ -108,7 +109,7 @@ class CountingStage(Simulated):
         return totals
 
     def _count_in(self, kernel: Any) -> None:
-        kernel.tap = _SilentTap()
+        put_tap(kernel, _SilentTap())
         self._kernels.append(kernel)
         send = kernel.world.send
 

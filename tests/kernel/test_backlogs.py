@@ -23,6 +23,7 @@ from zactor.kernel.connections.rights import Rights
 from zactor.kernel.delivery import backlogs
 from zactor.kernel.delivery.deferring import EVERYBODY, DeferredWork
 from zactor.kernel.formats.wire import BULK, CONTROL, INDEPENDENT
+from zactor.kernel.observers import put_tap
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
@@ -567,7 +568,7 @@ def test_of_the_running_handlers_only_an_interleaved_one_for_a_far_asker_is_put_
 def test_waiting_messages_of_each_deferred_process_step_aside_until_that_process_is_resumed(kind):
     burst = Burst()
     kernel, near = burst.kernels["worker"], burst.virtual.outside("worker")
-    kernel.tap = None
+    put_tap(kernel, None)
     for _ in range(5):
         near.say("worker", kind(number=0, size=1))
     for number, client, flags in ((1, 0, INDEPENDENT), (2, 1, 0), (3, 0, 0)):

@@ -15,6 +15,7 @@ from zactor.actor import Down
 from zactor.errors import ActorStopped, Failure
 from zactor.kernel.cell import Cell, Mail, Wait
 from zactor.kernel.hooks import InputPlace, Witness
+from zactor.kernel.observers import put_observer
 from zactor.message import Message, Ref, Stream
 
 if TYPE_CHECKING:
@@ -107,16 +108,17 @@ def watch_unasked_failures(kernel: Kernel, watcher: Callable[[str, type[BaseExce
 def give_witness(kernel: Kernel, witness: Witness) -> None:
     """Let a witness hear all that goes wrong in a kernel."""
     kernel.hooks.witness = witness
+    put_observer(kernel.observers, Witness, witness)
 
 
 def watch_inputs(kernel: Kernel, watcher: Callable[[Cell, Mail, InputPlace], None]) -> None:
     """Have `watcher` called after each input of an actor, and after each turn. It may call `halt`."""
-    kernel.hooks.after_input = watcher
+    kernel.observers.after_input = watcher
 
 
 def watch_results(kernel: Kernel, watcher: Callable[[Wait], None]) -> None:
     """Have `watcher` called with each wait whose value or error an actor gets next."""
-    kernel.hooks.on_result = watcher
+    kernel.observers.on_result = watcher
 
 
 def halt(kernel: Kernel) -> None:

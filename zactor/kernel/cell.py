@@ -514,8 +514,7 @@ class Cell:
         """Return the actor's own random generator. With a shared generator, no actor could be replayed alone."""
         if self.stream is None:
             self.stream = self.kernel.world.random(f"actor/{self.name}/{self.generation}")
-            if self.kernel.tap is not None:
-                self.kernel.tap.input(self, "chance", self.stream)
+            self.kernel.observers.input(self, "chance", self.stream)
         return self.stream
 
     def own_variables(self) -> dict[ContextVar[Any], object]:

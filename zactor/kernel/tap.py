@@ -85,6 +85,5 @@ def digest_of(values: object) -> int:
 
 def as_recorded(cell: Cell, number: int) -> int:
     """Give the recording of an actor a number that a replay could not compute. In a replay, return the recorded one."""
-    tap = cell.kernel.tap
-    recorded: int = number if tap is None else tap.reading(cell, number)
+    recorded: int = cell.kernel.observers.reading(cell, number)
     return recorded

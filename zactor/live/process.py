@@ -27,6 +27,7 @@ from zactor.account.witness import KernelWitness
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.kernel.actors.stopping import UNFINISHED
+from zactor.kernel.caller import give_witness
 from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.formats.reports import CodeReport
 from zactor.kernel.queries.inspection import activity
@@ -134,7 +135,7 @@ class NodeProcess:
         self._account = AccountFile(Path(assignment.account)) if assignment.account else None
         self._accounting = ExitStack()
         if self._account is not None:
-            self.world.hooks.witness = KernelWitness(self._account.note, time.monotonic)
+            give_witness(self.world.kernel, KernelWitness(self._account.note, time.monotonic))
             self._accounting.callback(self._account.close)
             self._accounting.enter_context(watching_dropped())
         telemetry.connect(self.world, self._export)

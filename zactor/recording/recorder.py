@@ -29,6 +29,7 @@ from zactor.kernel.cell import Cell, Mail, chain_of
 from zactor.kernel.formats.machine_calls import machine_of
 from zactor.kernel.formats.wire import FRAME_BYTES
 from zactor.kernel.interface import OwnedKernel
+from zactor.kernel.observers import put_tap
 from zactor.kernel.type_checks import warn_if_too_large
 from zactor.message import Opaque, encode
 from zactor.recording.boundlogs import without_cell
@@ -169,7 +170,7 @@ class Recorder:
         sink.on_segment = self._begin_segment
         self._is_in_turn = False  # whether no `IDLE` follows the last recorded turn yet
         self._timeline = TimelineRecorder(kernel, self._pending.append, self._write, self.write_soon)
-        kernel.tap = self
+        put_tap(kernel, self)
 
     def assert_invariants(self) -> None:
         """Assert the rules that hold between two passes."""
@@ -190,7 +191,7 @@ class Recorder:
     def close(self) -> None:
         """Write the pending entries, detach from the kernel, and close the sink."""
         self.flush()
-        self._kernel.tap = None
+        put_tap(self._kernel, None)
         self._timeline.detach()
         self._sink.close()
 
@@ -604,7 +605,7 @@ class Recorder:
     def _stop(self, problem: DiskFull) -> None:
         if self._kernel.tap is None:
             return
-        self._kernel.tap = None
+        put_tap(self._kernel, None)
         self._timeline.detach()
         self._pending.clear()
         self._outputs = []

@@ -13,8 +13,9 @@ from msgspec.msgpack import Ext
 
 from zactor.errors import is_own_file
 from zactor.kernel.cell import Cell, Mail, Task, Wait, chain_of
-from zactor.kernel.formats.timeline import AWAITING, BEGUN, CALL, FILE, HANDLER, SLEEP, THREAD
+from zactor.kernel.formats.timeline import AWAITING, BEGUN, CALL, FILE, HANDLER, SLEEP, THREAD, Timeline
 from zactor.kernel.interface import OwnedKernel
+from zactor.kernel.observers import put_observer
 from zactor.kernel.scheduler import Kernel
 from zactor.message import NAME_LENGTH_MAX, encode
 from zactor.recording.file import LAP, POSTED, STALLED, WAITING
@@ -60,10 +61,12 @@ class TimelineRecorder:
         self._posted_count = 0
         self._counts_until_ns = 0
         self._kernel.timeline = self
+        put_observer(self._kernel.observers, Timeline, self)
 
     def detach(self) -> None:
         """Leave the kernel, since the recording has ended."""
         self._kernel.timeline = None
+        put_observer(self._kernel.observers, Timeline, None)
 
     def operation(self, token: int, operation: Operation) -> None:
         """Record the wait for a thread, a library or a file."""

@@ -32,6 +32,7 @@ from zactor.kernel.caller import give_witness, watch_received_failures, watch_un
 from zactor.kernel.cell import Cell
 from zactor.kernel.formats.machine_calls import level_of
 from zactor.kernel.formats.work import ActorWork
+from zactor.kernel.observers import put_tap
 from zactor.kernel.queries.work import work_of
 from zactor.kernel.scheduler import Kernel
 from zactor.live.collector import uncollected
@@ -243,7 +244,7 @@ class Stage(RunCalls):
         if name[:1] != "@":
             raise ValueError(f"the name of a client must begin with @: write '@{name}'")
         kernel = self._backend.client(name)
-        kernel.tap = self._story
+        put_tap(kernel, self._story)
         give_witness(kernel, self._account.witness)
         kernel.life.spawn(Listener, name)
         return Probe(self, name, lambda: kernel.cells[name])
@@ -336,7 +337,7 @@ class Stage(RunCalls):
 
         The new actors are added to the argument `kernel`, which is the object that runs the actors of one process.
         """
-        kernel.tap = self._story
+        put_tap(kernel, self._story)
         watch_unasked_failures(kernel, self._unasked.add)
         give_witness(kernel, self._account.witness)
         if self.__invariants is not None:

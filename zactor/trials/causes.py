@@ -30,6 +30,7 @@ from zactor.kernel.addresses import place_in
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, mails_of, sender_name
 from zactor.kernel.formats.machine_calls import MachineStep, machine_of
 from zactor.kernel.formats.wire import decode_frame, unbundled
+from zactor.kernel.observers import put_tap
 from zactor.kernel.scheduler import Kernel
 from zactor.message import SEQUENCE_BITS, Message, Opaque, encode, format_id
 from zactor.recording.handlers import Code, handlers_of
@@ -226,7 +227,7 @@ class _Witness:
         if world.sim.after != self._after_pass:
             self._look = world.sim.after
             world.sim.after = self._after_pass
-        kernel.tap = _InputTap(world, self)
+        put_tap(kernel, _InputTap(world, self))
         world.hooks.around_machine = self._around_machine
 
     def _around_machine(self, step: MachineStep, call: Callable[[], Any]) -> Any:

@@ -31,6 +31,7 @@ from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, BatchAsk, Cell, Mai
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.formats.timeline import BATCHED, HANDLER, IN_HANDLER, LAP_NS, QUEUED
 from zactor.kernel.formats.wire import ENDLESS_NS, SHIELDED, opaque_parts
+from zactor.kernel.observers import IGNORE
 from zactor.kernel.tracing import enter_batch
 from zactor.kernel.versions import read_for, read_message, twin_of
 from zactor.message import BUILT_IN, Opaque, format_id
@@ -97,8 +98,7 @@ class Dispatcher:
         if not count:
             self._blocked_at = len(mailbox)  # else `has_work` would ask for one idle turn after another
             return
-        if kernel.tap is not None:
-            kernel.tap.mail(cell, offered)
+        kernel.observers.mail(cell, offered)
         taken = 0
         while count and taken + count <= offered:  # a batch is not cut at the end of a turn: the next one has it whole
             taken += count
@@ -106,15 +106,15 @@ class Dispatcher:
                 self._begin_batch(handler, [mailbox.popleft() for _ in range(count)])
             else:
                 self.give(mailbox.popleft())
-            if kernel.hooks.after_input is not None:
-                kernel.hooks.after_input(cell, kernel._last, "message")
+            if kernel.observers.after_input is not IGNORE:
+                kernel.observers.after_input(cell, kernel._last, "message")
                 if kernel.hooks.is_halted:
                     break
             if taken == offered or cell.held or cell.must_defer or kernel.world.now_ns() > end_ns:
                 break
             handler, count = self._next(mailbox)
-        if kernel.tap is not None and offered > 1:
-            kernel.tap.taken(cell, taken)
+        if offered > 1:
+            kernel.observers.taken(cell, taken)
 
     def has_work(self) -> bool:
         """Return whether another turn could begin a message."""
@@ -200,8 +200,8 @@ class Dispatcher:
                 _, mail = queue.waiting.popitem(last=False)
                 self._positions.pop(mail.id, None)
                 self._counted(-1)
-                if kernel.timeline is not None and cell.recorded:
-                    kernel.timeline.begun(mail)
+                if cell.recorded:
+                    kernel.observers.begun(mail)
                 self._begin(self.handler_of(mail), mail)
                 if kernel.timeline is not None and (now_ns := kernel.world.now_ns()) - kernel.lap_ns > LAP_NS:
                     kernel.timeline.lap(cell, mail.id, IN_HANDLER, now_ns)
@@ -295,8 +295,7 @@ class Dispatcher:
         mails = self._admit(handler, mails)
         if not mails:
             return
-        if kernel.tap is not None:
-            kernel.output(cell, "batch", len(mails))
+        kernel.output(cell, "batch", len(mails))
         if kernel.timeline is not None and cell.recorded:
             kernel.timeline.note((HANDLER, BATCHED, mails[0].id, len(mails)))
         messages = [mail.message for mail in mails]

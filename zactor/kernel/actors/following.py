@@ -44,8 +44,7 @@ class Following:
         is_current = not booked or {cell.name}.union(*booked) == {*names}
         stamp = self._stamp
         values = (int(is_current), stamp.series, stamp.number, *[stamp.entered.get(name, 0) for name in names])
-        tap = self._kernel.tap
-        has_stamp, series, number, *entered = values if tap is None else tap.reading(cell, values)
+        has_stamp, series, number, *entered = self._kernel.observers.reading(cell, values)
         return TopologyStamp(series, number, dict(zip(names, entered, strict=False))) if has_stamp else None
 
     def on_book(self, links: FollowedLinks) -> None:

@@ -171,8 +171,7 @@ class Waits:
         """Return a `Wait` that ends after `span_ns`."""
         wait = self.wait(cell)
         self._add_timer(cell, wait.id, None)
-        if self._kernel.timeline is not None:
-            self._kernel.timeline.waiting(wait, SLEEP, min(span_ns, ENDLESS_NS))
+        self._kernel.observers.waiting(wait, SLEEP, min(span_ns, ENDLESS_NS))
         self.at(self._kernel.world.now_ns() + span_ns, wait.id)
         return wait
 
@@ -183,8 +182,7 @@ class Waits:
         token = self.token + 1
         self.token = token
         current = self._kernel.current
-        if self._kernel.tap is not None:
-            self._kernel.output(cell, "after", (token, span_ns, message))
+        self._kernel.output(cell, "after", (token, span_ns, message))
         trace = current.trace and outgoing(current.trace)
         self._add_timer(cell, token, Mail(detached(message), 0, current.id, current.root, 0, cell, None, 0, trace))
         self.at(self._kernel.world.now_ns() + span_ns, token)
@@ -278,8 +276,7 @@ class Waits:
         """Cancel a timer, and return whether that was in time. The result depends on timing, and so is an input."""
         timer = self.timers.get(token)
         in_time = timer is not None and timer.cell is cell and timer.mail is not None
-        if self._kernel.tap is not None:
-            self._kernel.tap.input(cell, "timer_cancelled", in_time)
+        self._kernel.observers.input(cell, "timer_cancelled", in_time)
         if in_time:
             assert cell.timers is not None
             cell.timers.discard(token)
@@ -355,10 +352,10 @@ class Waits:
         """Fire the timers that are due. The next alarm is set after the turns, which may add an earlier timer."""
         heap = self.heap
         now_ns = self._kernel.now_ns
-        if now_ns - self.alarm_ns > STALL_NS and self.alarm_ns > 0 and self._kernel.timeline is not None:
-            self._kernel.timeline.stalled(self.alarm_ns)
-        if now_ns - self.alarm_ns > STALL_NS and self.alarm_ns > 0 and self._kernel.hooks.on_late_timer is not None:
-            self._kernel.hooks.on_late_timer(now_ns - self.alarm_ns)
+        if now_ns - self.alarm_ns > STALL_NS and self.alarm_ns > 0:
+            self._kernel.observers.stalled(self.alarm_ns)
+            if self._kernel.hooks.on_late_timer is not None:
+                self._kernel.hooks.on_late_timer(now_ns - self.alarm_ns)
         may_hold = self._kernel.hooks.holds_timer is not None
         while heap and heap[0][0] <= now_ns:
             due_ns, _, action = heapq.heappop(heap)
@@ -410,8 +407,7 @@ class Waits:
         """Start an operation of the disk, of a library or of a thread. `dirty` names a file for the next sync."""
         wait = self.wait(cell)
         wait.operation = operation
-        if self._kernel.tap is not None:
-            self._kernel.tap.operation(cell, wait.id, operation)
+        self._kernel.observers.operation(cell, wait.id, operation)
         if dirty is not None:
             self.disk_of(cell).dirty[dirty] = True
         elif isinstance(operation, Rename):
@@ -465,8 +461,7 @@ class Waits:
 
     def say(self, cell: Cell, operation: Say) -> None:
         """Send bytes through an actor's own socket. Nobody waits for the result, so the token is 0."""
-        if self._kernel.tap is not None:
-            self._kernel.tap.operation(cell, 0, operation)
+        self._kernel.observers.operation(cell, 0, operation)
         self._kernel.world.begin(0, operation)
 
     # --- syncs
@@ -482,8 +477,7 @@ class Waits:
 
     def commit(self, cell: Cell, write_id: int, wait: Wait | None) -> None:
         """Ask for a sync after the turns of this pass. The sync ends `wait`, or else calls `on_synced(write_id)`."""
-        if self._kernel.tap is not None:
-            self._kernel.output(cell, "commit", write_id if wait is None else wait.id)
+        self._kernel.output(cell, "commit", write_id if wait is None else wait.id)
         disk = self.disk_of(cell)
         disk.wanted.append(write_id if wait is None else wait)
         disk.cause = self._kernel.current
@@ -495,8 +489,7 @@ class Waits:
     def synced(self, cell: Cell) -> Wait:
         """Return a `Wait` that ends when all earlier writes of the actor are durable."""
         wait = self.wait(cell)
-        if self._kernel.timeline is not None:
-            self._kernel.timeline.waiting(wait, SYNC)
+        self._kernel.observers.waiting(wait, SYNC)
         self.commit(cell, 0, wait)
         return wait
 

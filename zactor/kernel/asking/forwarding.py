@@ -130,8 +130,8 @@ def post_ask(kernel: Kernel, link: PeerLink, wait: Wait, cause: Mail, now_ns: in
     except Exception:  # the ordinary path raises it again
         return False
     lane.last_ask = number
-    if link.ours != OPEN and kernel.timeline is not None:
-        kernel.timeline.unsent(wait, cause.id, root)
+    if link.ours != OPEN:
+        kernel.observers.unsent(wait, cause.id, root)
     if batch.size >= FRAME_BYTES:
         lane.close()
     if not count:  # the first letter of a frame plans the flush

@@ -104,7 +104,7 @@ def accept(kernel: Kernel, cell: Cell, later: Later[Any]) -> bool:
 def _is_stopping(kernel: Kernel, cell: Cell) -> bool:
     """Return whether a node has begun to stop. The actor can observe that, so the tap gets the reading."""
     is_stopping = int(cell in kernel.stopping.stops)
-    return bool(is_stopping if kernel.tap is None else kernel.tap.reading(cell, is_stopping))
+    return bool(kernel.observers.reading(cell, is_stopping))
 
 
 def unheard(kernel: Kernel, cell: Cell, mail: Mail, error: BaseException, *, is_job: bool = False) -> None:

@@ -122,8 +122,7 @@ class LargeArrivals:
         letter = frame.letters[0]
         content = encode(frame)
         size = len(content) + sum(map(len, pieces))
-        if kernel.tap is not None:
-            kernel.tap.received(link.process, link.heard_ns, content, pieces, checksums)
+        kernel.observers.received(link.process, link.heard_ns, content, pieces, checksums)
         if letter.hlc > kernel.hlc:
             kernel.hlc = merge(kernel.hlc, letter.hlc, kernel.world.wall_ns())
         cells = [kernel.cells[name] for name in targets_of(frame.names[letter.target]) if name in kernel.cells]

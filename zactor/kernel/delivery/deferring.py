@@ -175,13 +175,11 @@ class DeferredWork:
 
     def _take_from_mailbox(self) -> None:
         cell = self._cell
-        tap = self._kernel.tap
         leaving = [mail for mail in cell.mailbox if self._deferred_process_of(mail)]
         if not leaving:
             return
-        if tap is not None:
-            for mail in reversed(leaving):  # the tap counts places from the head
-                tap.withdrawn(cell, mail)
+        for mail in reversed(leaving):  # the tap counts places from the head
+            self._kernel.observers.withdrawn(cell, mail)
         cell.mailbox = deque(mail for mail in cell.mailbox if not self._deferred_process_of(mail))
         self._put_in_front(leaving)
 
@@ -193,8 +191,7 @@ class DeferredWork:
         if not leaving:
             return
         numbers = [mail.id for mail in leaving]
-        if self._kernel.tap is not None:
-            self._kernel.tap.input(self._cell, "deferred", *numbers)
+        self._kernel.observers.input(self._cell, "deferred", *numbers)
         for number in numbers:
             dispatcher.unqueue(number)
         self._put_in_front(leaving)
@@ -232,8 +229,7 @@ class DeferredWork:
             for _ in range(min(count_max, len(queue))):
                 cell.came += 1
                 kernel.mailroom.push(cell, self.remove(next(iter(queue)), process))
-        if kernel.tap is not None:
-            kernel.tap.returned(cell)
+        kernel.observers.returned(cell)
         self._returned_until = cell.handled + cell.waiting_count() - self.count
 
     def _tell_actor(self) -> None:

@@ -151,8 +151,7 @@ class DeadLetterCounts:
     ) -> None:
         """Count one dead letter. By itself it is logged with its root, so that a trace finds it."""
         kernel = self._kernel
-        if kernel.hooks.witness is not None:
-            kernel.hooks.witness.undelivered(reason, name, sender or "", target, 1, str(error or ""))
+        kernel.observers.undelivered(reason, name, sender or "", target, 1, str(error or ""))
         count = kernel.dead[reason] + 1
         is_power_of_two = count.bit_count() == 1
         if count > LOUD_DEAD_LETTERS and not is_power_of_two:
@@ -177,8 +176,7 @@ class DeadLetterCounts:
 
     def add(self, reason: str, kind: str, sender: str, target: str, number: int, count: int = 1) -> None:
         """Count dead letters. `number` is the id of the last one."""
-        if self._kernel.hooks.witness is not None:
-            self._kernel.hooks.witness.undelivered(reason, _short_name(kind), sender, target, count)
+        self._kernel.observers.undelivered(reason, _short_name(kind), sender, target, count)
         self._sum_up(reason, kind, sender, target, number, count)
 
     def _sum_up(self, reason: str, kind: str, sender: str, target: str, number: int, count: int) -> None:

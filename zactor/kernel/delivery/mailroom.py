@@ -131,8 +131,8 @@ class Mailroom:
         kernel.unsent += 1
         if wait is not None:
             kernel.waits.forget(wait)
-        if kernel.tap is not None and kernel.turning is not None:  # else it waited for capacity: see `release`
-            kernel.tap.input(mail.sender, "unsent", mail.id, problem)
+        if kernel.turning is not None:  # else it waited for capacity: see `release`
+            kernel.observers.input(mail.sender, "unsent", mail.id, problem)
 
     def _post(self, target: Ref[Any], mail: Mail, wait: Wait | None) -> str | None:
         """Deliver a message whose target is not in this process. The result is as for `deliver`."""
@@ -192,8 +192,8 @@ class Mailroom:
         except Exception as problem:  # it is too large, or has a value that cannot be encoded
             self._note_unsent(mail, wait, problem)
             raise
-        if wait is not None and link.ours != OPEN and kernel.timeline is not None and kind[:1] != "$":
-            kernel.timeline.unsent(wait, mail.cause, mail.root)
+        if wait is not None and link.ours != OPEN and kind[:1] != "$":
+            kernel.observers.unsent(wait, mail.cause, mail.root)
         if lane.frames:  # a whole frame is ready: let the other side begin with it
             kernel.shipped += link.flush(kernel.peers.ship, kernel.now_ns, whole_frames=True)
         return None
@@ -356,8 +356,7 @@ class Mailroom:
     def take_back(self, asker: Cell, wait: Wait) -> None:
         """Remove an ask from the receiver's mailbox, if no handler has begun the ask. The asker gets `NotBegun`."""
         kernel = self._kernel
-        if kernel.tap is not None:
-            kernel.output(asker, "take_back", wait.id)
+        kernel.output(asker, "take_back", wait.id)
         if wait.done or wait.target is None:
             return
         cell = kernel.cells.get(wait.target.name)

@@ -114,8 +114,7 @@ class RealSurroundings:
 
     def halts(self, cell: Cell) -> bool:
         """Show the tap that the turn ends here, and return True."""
-        if self._kernel.tap is not None:
-            self._kernel.tap.input(cell, "halted")
+        self._kernel.observers.input(cell, "halted")
         return True
 
     def output(self, cell: Cell, kind: str, values: object) -> None:

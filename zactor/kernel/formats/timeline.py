@@ -64,5 +64,4 @@ class Timeline(Protocol):
 
 def note_wait(wait: Wait, sort: int, detail: int | str = 0) -> None:
     """Show a new wait to the timeline of its kernel, if that has one."""
-    if (timeline := wait.cell.kernel.timeline) is not None:
-        timeline.waiting(wait, sort, detail)
+    wait.cell.kernel.observers.waiting(wait, sort, detail)

@@ -305,8 +305,7 @@ class ActorStream(StreamItems[A]):
 
     async def _next_batch(self) -> None:
         wait = self._batches.wanted()
-        if (timeline := wait.cell.kernel.timeline) is not None:
-            timeline.waiting(wait, ITEMS, self.id)
+        wait.cell.kernel.observers.waiting(wait, ITEMS, self.id)
         try:
             rows = await wait
         except Failure as failure:

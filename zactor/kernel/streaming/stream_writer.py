@@ -249,8 +249,7 @@ class StreamWriter:
             fitting = self._burst * BURST_NS // max(1, kernel.world.now_ns() - self._burst_began_ns)
             self._next_burst_max = max(1, min(fitting, 8 * self._burst, self._cell.turn_messages))
         wait = kernel.waits.wait(self._cell)
-        if kernel.timeline is not None:
-            kernel.timeline.waiting(wait, READER)
+        kernel.observers.waiting(wait, READER)
         self._waiting = wait
         kernel.ask_soon(self._cell, self._on_turn_end, 0)  # a grant before that would be handled in the same turn
         try:

@@ -245,8 +245,7 @@ class Subscribing:
 
     def _drop(self, reason: str, kind: str, publisher: str, name: str, first: int, count: int) -> None:
         self._kernel.ledger.add(reason, kind, publisher, name, first + count - 1, count)
-        if self._kernel.tap is not None:
-            self._kernel.tap.dropped(first, name, count)
+        self._kernel.observers.dropped(first, name, count)
 
     # --- progress
     def _report_soon(self) -> None:
