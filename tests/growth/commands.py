@@ -9,12 +9,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from tests.cli.transcript import Place, forking
 from tests.growth.histories import history
 from tests.growth.measuring import FLAT, LINEAR, Growth, Row, Scene
 from zactor.judges import History
+from zactor.live.logs import Lines
 
 KINDS = Path(__file__).with_name("kinds.py")
 
@@ -110,8 +109,9 @@ def long_log(place: Place, size: int) -> None:
     (place.folder / "run").mkdir()
     for process in ("back", "front"):
         stamps = range(10**18 - size * 10**9, 10**18, 10**9)  # until 01:46:40 UTC on 9 September 2001
-        events = [{"level": "info", "hlc": at, "node": process, "event": "sold", "order": at % 977} for at in stamps]
-        (place.folder / f"run/{process}.jsonl").write_bytes(msgspec.json.Encoder().encode_lines(events))
+        with closing(Lines(place.folder / f"run/{process}.jsonl", budget_bytes=1 << 30)) as lines:
+            for at in stamps:
+                lines.add({"level": "info", "hlc": at, "node": process, "event": "sold", "order": at % 977})
 
 
 LOG_ROWS = [

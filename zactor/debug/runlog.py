@@ -37,8 +37,11 @@ Its field `events_before` counts the events in all earlier files of the log. A l
 BOOKKEEPING = (ROTATED, "messages_held")
 """The events that only tell commands how complete a log is. People are not shown these events."""
 
-_OPENINGS = b"{ "  # a space is the mark of a user's event
-_BAD_BREAK = re.compile(rb"\n(?:(?<!}\n)|[^{ ])")
+IN_ORDER = b"\t"
+"""Marks some of the events whose stamp is the highest in their file so far. Stamps fall if a clock is set back."""
+
+_OPENINGS = b"{ " + IN_ORDER  # a space is the mark of a user's event
+_BAD_BREAK = re.compile(rb"\n(?:(?<!}\n)|[^{ \t])")
 
 _NOTED = (*BOOKKEEPING, "lines_lost")
 
@@ -147,13 +150,14 @@ class RunLog:
         return heapq.merge(*(tail.read(is_last, may_fit) for tail in self._tails.values()), key=stamp_of)
 
     def skip(self, is_enough: Callable[[Iterator[Event]], bool], share: float = 1.0) -> None:
-        """Pass over the older lines of each file, if `is_enough` holds for the events after them.
+        """Pass over the older lines of each file, if `is_enough` holds for the events from an `IN_ORDER` on.
 
         Call this before the first `read`. At most this `share` of a file is tried, from its end.
         """
         self.read()  # opens the files
         for tail in self._tails.values():
-            tail.skip(is_enough, share)
+            if not tail.log_name.endswith(".out"):  # this log has two writers, which know only their own stamps
+                tail.skip(is_enough, share)
 
     def missed(self) -> list[MissedEvents]:
         """Return the gaps before the files that the last `read` has opened.
@@ -206,15 +210,17 @@ class _Tail:
         status = os.fstat(self.file.fileno())
         return not status.st_nlink and self.file.tell() >= status.st_size
 
-    def skip(self, is_enough: Callable[[Iterator[Event]], bool], share: float = 1.0) -> None:
-        """Do `RunLog.skip` for this file."""
+    def skip(self, is_enough: Callable[[Iterator[Event]], bool], share: float = 1.0, mark: bytes = IN_ORDER) -> None:
+        """Do `RunLog.skip` for this file. The first line that is kept has the `mark`."""
         start = self.file.tell()
         size = os.fstat(self.file.fileno()).st_size
         back = _TAIL_BYTES
         while back < share * (size - start):
             self.file.seek(size - back)
             place = size - back + len(self.file.readline())  # behind the rest of a line
-            if is_enough(_Tail(self.name, self.file, self._left_out).read(False, None)):
+            before, found, _ = self.file.read(_BLOCK_BYTES).partition(mark)
+            place = self.file.seek(place + before.rfind(b"\n") + 1)
+            if found and is_enough(_Tail(self.name, self.file, self._left_out).read(False, None)):
                 start = place
                 break
             back *= 2
@@ -291,8 +297,16 @@ def log_since(path: Path, since_ns: int) -> bytes:
     except FileNotFoundError:  # the file has just been rotated
         return b""
     with file:
-        _Tail(path.name, file, ()).skip(partial(begin_before, since_ns))
+        _Tail(path.name, file, ()).skip(partial(begin_before, since_ns), mark=b"{")
         return file.read()
+
+
+def highest_stamp(handle: int) -> int:
+    """Return the highest stamp in an open log file."""
+    with open(handle, "rb", closefd=False) as file:
+        tail = _Tail("", file, ())
+        tail.skip(any)
+        return max(map(stamp_of, tail.read(True, None)), default=0)
 
 
 def events_with(content: bytes, needle: bytes) -> Iterator[Event]:

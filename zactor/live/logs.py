@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from zactor.clocks import hlc
-from zactor.debug.runlog import OLDER, ROTATED, events_through
+from zactor.debug.runlog import IN_ORDER, OLDER, ROTATED, events_through, highest_stamp
 from zactor.values.event_names import PRINTED as PRINTED
 from zactor.values.masking import masked_line, masked_text
 from zactor.values.text import readable
@@ -41,6 +41,9 @@ USER_MARK = b" "
 
 The launcher shows these events on its terminal. The mark is white space, so all readers of JSON get the same event.
 """
+
+IN_ORDER_BYTES = 8 << 10
+"""Bytes from one event with the mark `IN_ORDER` to the next."""
 
 TEXT_LENGTH_MAX = 1 << 16
 """Most characters of one printed event. A longer line continues in the next event."""
@@ -78,6 +81,7 @@ class Lines:
         self.standing: dict[str, dict[str, Any]] = {}
         """Events that stay valid until the next event of the same name. Each new file repeats them."""
         self._open()
+        self._highest = highest_stamp(self._handle) if self._size else 0  # no stamp in the file is higher
         end = os.pread(self._handle, 1, self._size - 1) if self._size else b"\n"
         self._is_whole = end == b"\n"  # the file ends with a complete line
         self._is_torn = not self._is_whole  # the last line is incomplete, and will not be continued
@@ -86,6 +90,7 @@ class Lines:
         self._handle = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         self._size = os.fstat(self._handle).st_size
         self._unseen = LOOK_BYTES  # bytes since the last check of the free space
+        self._mark_at = self._size + IN_ORDER_BYTES
 
     def add(self, event: dict[str, Any], mark: bytes = b"") -> None:
         """Keep an event for the next write. A value that JSON cannot represent is logged as text."""
@@ -103,7 +108,16 @@ class Lines:
             if self._speaker is not None:
                 self._end_text(goes_on=True)
             self._stamp = event.get("hlc", 0)
-            self._keep(mark + line + b"\n")
+            self._keep(mark + self._marked(line) + b"\n")
+
+    def _marked(self, line: bytes) -> bytes:
+        """Return the line of the newest event, with the mark `IN_ORDER` if that is due and true."""
+        if self._stamp.__class__ is int and self._stamp >= self._highest:
+            self._highest = self._stamp
+            if self._size + self._pending_bytes >= self._mark_at:
+                self._mark_at = self._size + self._pending_bytes + IN_ORDER_BYTES
+                return IN_ORDER + line
+        return line
 
     def say(self, event: dict[str, Any], text: str) -> None:
         """Write printed text at once, an event for each line, since the process may be killed right after.
@@ -145,7 +159,7 @@ class Lines:
     def _begin_text(self, speaker: tuple[str, str], event: dict[str, Any]) -> None:
         self._speaker = speaker
         self._spoken = 0
-        self._pending.append(_strict(event)[:-1] + b',"text":"')
+        self._pending.append(self._marked(_strict(event))[:-1] + b',"text":"')
 
     def _end_text(self, goes_on: bool = False) -> None:
         self._speaker = None
@@ -219,6 +233,7 @@ class Lines:
 
     def _gap(self, because: str) -> dict[str, Any]:
         stamp = self._stamp or hlc.from_wall(time.time_ns())
+        self._highest = max(self._highest, stamp)
         return {"level": "error", "hlc": stamp, "event": "lines_lost", "because": because}
 
     def _has_free_space(self) -> bool:

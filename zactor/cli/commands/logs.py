@@ -34,7 +34,7 @@ from zactor.cli.selection import RunTimes, TimeSpan, warn_of_unknown_node
 from zactor.cli.terminal import has_colours
 from zactor.debug.coverage import log_starts
 from zactor.debug.event_text import HIDDEN, node_of, text_of
-from zactor.debug.runlog import Event, RunLog, begin_before, time_ns
+from zactor.debug.runlog import Event, RunLog, begin_before, stamp_of, time_ns
 from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
 from zactor.home.folders import Home, command_name
@@ -196,8 +196,9 @@ def logs(
 
 
 def _has_enough(count: int, tests: Sequence[Callable[[Event], bool]], events: Iterator[Event]) -> bool:
-    """Return whether `count` of the events pass all tests."""
-    for test in tests:
+    """Return whether `count` of the events pass all tests, and are no older than the first event."""
+    first = stamp_of(next(events, {}))
+    for test in (*tests, lambda event: stamp_of(event) >= first):
         events = filter(test, events)
     return sum(1 for _ in islice(events, count)) == count
 
