@@ -188,7 +188,7 @@ def test_the_end_of_a_log_has_all_lines_since_a_time(tmp_path):
 
     for first in (0, 1, 2500, 4700, 4999):
         wanted = b"".join(lines[first:])
-        found = log_since(path, first * 10**9 + 10**8)
+        found = b"".join(log_since(path, first * 10**9 + 10**8))
         assert found.endswith(wanted)
         assert len(found) <= 2 * len(wanted) + 20_000
-    assert log_since(tmp_path / "gone.jsonl", 1) == b""
+    assert list(log_since(tmp_path / "gone.jsonl", 1)) == []

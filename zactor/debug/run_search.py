@@ -75,11 +75,11 @@ class RunRecordings:
             file.restrict(firsts[path])
 
     def logs(self, search: BackwardSearch | None = None) -> Iterator[bytes]:
-        """Yield the content of each log file, since the oldest segment of a search."""
+        """Yield the log files in blocks of lines, since the oldest segment of a search."""
         times = self._window | {name: at_ns for name, at_ns in (search.since_ns if search else {}).items() if at_ns}
         by_log = {name.replace("/", "."): at_ns for name, at_ns in times.items() if at_ns != math.inf}
         for path in sorted(self.folder.glob("*.jsonl")):
-            yield log_since(path, int(by_log.get(log_name_of(path.name), 0)))
+            yield from log_since(path, int(by_log.get(log_name_of(path.name), 0)))
 
 
 def _book_in(folder: Path) -> dict[str, Any]:

@@ -6,6 +6,7 @@ Each file is read as a stream, so the first lines of a long log appear at once. 
 
 from __future__ import annotations
 
+import contextlib
 import heapq
 import os
 import re
@@ -290,15 +291,12 @@ def log_name_of(file_name: str) -> str:
     return file_name.removesuffix(".jsonl").removesuffix(".older")
 
 
-def log_since(path: Path, since_ns: int) -> bytes:
-    """Return the end of a log file, with at least the lines since a time. A file that is gone gives no lines."""
-    try:
-        file = path.open("rb")
-    except FileNotFoundError:  # the file has just been rotated
-        return b""
-    with file:
+def log_since(path: Path, since_ns: int) -> Iterator[bytes]:
+    """Yield the end of a log file in blocks of lines, with at least those since a time. The file may be gone."""
+    with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
         _Tail(path.name, file, ()).skip(partial(begin_before, since_ns), mark=b"{")
-        return file.read()
+        while block := file.read(_BLOCK_BYTES):
+            yield block + file.readline()
 
 
 def highest_stamp(handle: int) -> int:

@@ -17,12 +17,13 @@ from zactor.debug.runlog import OLDER, Event, event_in, stamp_of, time_ns
 from zactor.values.event_names import own_name
 
 BUDGET_BYTES = 96 << 20
-BLOCK_BYTES = 1 << 20
+BLOCK_BYTES = 256 << 10
 
 EVENTS_MAX = 1000
 """The most events of one name that are taken from one log. The events of the node in question are counted apart."""
 
 _NAME = re.compile(rb'"event":"([^"]*)"')
+_TORN_END = re.compile(rb"\n(?<!}\n)")
 
 
 class LogExcerpt:
@@ -61,7 +62,7 @@ class LogExcerpt:
                 return
             budget_bytes -= len(block)
             newer = block
-            if b"\0" in block or block.count(b"\n") != block.count(b"}\n"):
+            if b"\0" in block or _TORN_END.search(block):
                 self._holes.add(log)
             for line in reversed(self._lines_in(block)):
                 name = _NAME.search(line)
@@ -106,5 +107,5 @@ def _blocks_back(folder: Path, log: str) -> Iterator[bytes]:
                 cut = (block.find(b"\n") + 1 or len(block)) if start else 0
                 rest = block[:cut]
                 end = start
-                if block[cut:]:
+                if cut < len(block):
                     yield block[cut:]
