@@ -26,13 +26,19 @@ if TYPE_CHECKING:
 
 
 class RaftActions:
-    """Connects one Raft core with its member. `saved_index` is the last entry that was handed to the disk."""
+    """Connects one Raft core with its member. `saved_index` is the last entry that was handed to the disk.
 
-    def __init__(self, member: Member[Raft], storage: RaftStorage, *, explains: bool = False) -> None:
+    With `saves_in_turn`, new entries become durable within their turn while the disk is fast. That saves a turn.
+    """
+
+    def __init__(
+        self, member: Member[Raft], storage: RaftStorage, *, explains: bool = False, saves_in_turn: bool = False
+    ) -> None:
         self._member = member
         self._parts = member._member_parts
         self._storage = storage
         self._explains = explains
+        self._saves_in_turn = saves_in_turn
         self._election_log = ElectionLog(member)
         self.saved_index = 0
 
@@ -92,7 +98,7 @@ class RaftActions:
     def save(self, ready: RaftReady) -> None:
         """Begin to make hard state and entries durable."""
         save = ready.save
-        if save is None:
+        if save is None or (self._saves_in_turn and save.hard_state is None and self._save_in_turn(ready)):
             return
         if save.first_index <= self.saved_index:
             because = "the leader has others in their place"
@@ -101,6 +107,19 @@ class RaftActions:
             )
         self.saved_index = save.first_index + len(save.entries) - 1
         self._member.saving.save(save.number, partial(self._storage.save, self._raft.hard_state, save))
+
+    def _save_in_turn(self, ready: RaftReady) -> bool:
+        """Make entries durable now if that is quick, and acknowledge them before older entries are applied."""
+        disk = self._parts.turn_disk
+        saving = self._member.saving
+        if saving.is_writing or saving.is_full or not self.save_synced(ready, disk, disk.folder):
+            return False
+        saving.pace.end(self._member.now_ns(), has_more=False, is_electing=False)
+        if ready.send_after:
+            saving.send_after(ready.send_after)
+            ready.send_after = []
+            disk.send_now()
+        return True
 
     def save_synced(self, ready: RaftReady, disk: QuickDisk, folder: str) -> bool:
         """Make a save durable before returning, if it only appends and the storage can. Return whether it is done."""
@@ -115,10 +134,10 @@ class RaftActions:
         return True
 
     def apply(self, ready: RaftReady) -> bool:
-        """Apply committed entries to the machine, and answer the clients that wait for them."""
-        if not ready.committed:
-            return False
+        """Apply committed entries to the machine, and answer their clients. Return whether the core may have more."""
         raft = self._raft
+        if not ready.committed:
+            return raft.commit_index >= ready.committed_index  # the only voter has just saved within the turn
         for index, entry in enumerate(ready.committed, ready.committed_index):
             if entry.kind is EntryType.COMMAND:
                 self._parts.log_service.apply(index, entry.term, entry.body)

@@ -167,7 +167,7 @@ class RaftPeer(ServingMember[Raft]):
         """Start the core under the identity `me`, with the state that was `found` on the disk."""
         self._identities = {}
         self._members = None
-        RaftActions(self, self._storage, explains=self.explain).begin(me, found)
+        RaftActions(self, self._storage, explains=self.explain, saves_in_turn=True).begin(me, found)
 
     # --- state, for reading
     def status(self) -> str:

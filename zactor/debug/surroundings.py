@@ -23,7 +23,7 @@ from zactor.recording.extract import ANSWERS, ActorExtract, Turn, TurnInput
 from zactor.recording.fields import RefusalRow, named
 from zactor.recording.values import thaw
 from zactor.values.bulk import Piece
-from zactor.world import Operation
+from zactor.world import Operation, Write
 
 
 class RecordingEnds(BaseException):
@@ -169,6 +169,13 @@ class RecordedSurroundings:
     def halts(self, _cell: Cell) -> bool:
         """Return whether a `DiskFailed` has ended the recorded turn."""
         return bool(self._answers["halted"])
+
+    def write_synced(self, _cell: Cell, _write: Write) -> bool:
+        """Return whether the recorded turn has done a further write at once."""
+        is_done = bool(self._answers["written"])
+        if is_done:
+            self.next_answer("written")
+        return is_done
 
     def was_cancelled(self, _is_in_time: bool) -> bool:
         """Return the recorded result."""

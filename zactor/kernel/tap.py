@@ -42,7 +42,7 @@ class Tap(Protocol):
     def input(self, cell: Cell, kind: str, *values: object) -> None:
         """Note another input: boot, start, timer, cancel, queued, deferred, child, stop or disk_failed.
 
-        Six more kinds are immediate results of its calls: full, unsent, timer_cancelled, spawned, chance and halted.
+        Others are immediate results of its calls: full, unsent, timer_cancelled, spawned, chance, halted and written.
         """
 
     def reading(self, cell: Cell, value: Any) -> Any:

@@ -56,7 +56,7 @@ V = TypeVar("V")
 PART_BYTES = 256 << 10
 """The bytes of a recording from one part to the next. Two parts are in memory, which take about 4 MB."""
 
-ANSWERS = ("full", "unsent", "timer_cancelled", "spawned", "chance", "clock", "halted")
+ANSWERS = ("full", "unsent", "timer_cancelled", "spawned", "chance", "clock", "halted", "written")
 """The tags of inputs that answer a call of the actor at once, within the handler."""
 
 NESTED = ("boot", "stop", "child")

@@ -393,7 +393,7 @@ class Recorder:
             self._routed(*values)
             return
         when = self._when(cell) if self.is_new_turn else None
-        if kind == "spawned" and values[0] is None:  # the child's start follows at once, and shares the record
+        if kind == "written" or (kind == "spawned" and values[0] is None):  # these share the next record
             self._pending.append((INPUT, cell.name, when, kind, values))
             return
         convert = self._values_by_tag.get(kind)

@@ -22,6 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from zactor.kernel.actors.turn_disk import TurnDisk
 from zactor.message import Ref
 
 from .bootstrap import Founding
@@ -102,6 +103,7 @@ class MemberParts:
     ) -> None:
         """Create the parts that are needed to read the files, and watch the peers `others`."""
         self._cell = cell
+        self.turn_disk = TurnDisk(cell)
         self.log_files = files
         self._cutting = cutting
         self._begin_log(service)

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from zactor.kernel.topics.publishing import FanOut
     from zactor.message import Ref
     from zactor.values.bulk import Piece
+    from zactor.world import Write
 
 
 class Surroundings(Protocol):
@@ -80,6 +81,9 @@ class Surroundings(Protocol):
     def halts(self, cell: Cell, /) -> bool:
         """Return whether the `DiskFailed` that an actor has just raised is the one that ends all turns."""
 
+    def write_synced(self, cell: Cell, write: Write, /) -> bool:
+        """Write and sync within the turn, if that is quick and delays nobody. Return whether it is done."""
+
     # --- other outputs, only while the kernel has a tap
     def output(self, cell: Cell, kind: str, values: object, /) -> None:
         """Show the tap an output that is neither a message nor an answer, such as a new timer."""
@@ -116,6 +120,23 @@ class RealSurroundings:
         """Show the tap that the turn ends here, and return True."""
         self._kernel.observers.input(cell, "halted")
         return True
+
+    def write_synced(self, cell: Cell, write: Write) -> bool:
+        """Send the frames that wait, so that other processes work meanwhile, and try the fast path of `QuickDisk`."""
+        kernel = self._kernel
+        write_synced = getattr(kernel.world, "write_synced", None)
+        # Waiting messages should share the sync, and `HeldMessages` must count them before any frame leaves.
+        if write_synced is None or kernel.queue or cell.mailbox or kernel.held.touched:
+            return False
+        disk = kernel.waits.disk_of(cell)
+        if disk.dirty or disk.wanted or disk.in_flight or kernel.disk_failure is not None:
+            return False  # an earlier write must become durable first, and a snapshot's sync may take long
+        if kernel.peers.due:
+            kernel.peers.flush()
+        is_done: bool = write_synced(write)
+        if is_done and kernel.tap is not None:
+            kernel.tap.input(cell, "written")
+        return is_done
 
     def output(self, cell: Cell, kind: str, values: object) -> None:
         """Show the tap a digest of an actor's output: CRC32C of its encoded form."""
