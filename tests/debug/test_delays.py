@@ -17,7 +17,9 @@ from zactor.debug.request.listing import kinds_of, requests_in
 from zactor.debug.request.reading import read_request
 from zactor.debug.request.sentences import reason_text
 from zactor.debug.trace import Traces
+from zactor.kernel.actors.turn_disk import TurnDisk
 from zactor.recording.file import read
+from zactor.world import Write
 
 pytestmark = pytest.mark.costly
 
@@ -378,3 +380,34 @@ def test_an_unanswered_message_is_put_down_to_a_sync_only_at_a_peer_with_a_state
     run = PlantedRun(tmp_path, {"a": "p", "b": "q"}, kind)
 
     assert culprit(run.read(run.ask("a", Silent.submit())))[:2] == (sort, "b")
+
+
+class SyncsInTurn(Actor):
+    @method
+    def put(self, code_ns: int) -> Later[None]:
+        self.code_ns = code_ns
+        self.done = self.later()
+        return self.done
+
+    def on_turn_end(self) -> None:
+        if hasattr(self, "done"):
+            self._cell.kernel.world.virtual.now_ns += self.code_ns
+            disk = TurnDisk(self._cell)
+            assert disk.write_synced(Write(disk.folder, "log", 0, b"x"))
+            self.done.reply(None)
+
+
+@pytest.mark.parametrize(("code_ns", "sync_ns", "sort"), [(0, DELAY_NS, "sync"), (DELAY_NS, DELAY_NS // 100, "code")])
+def test_a_sync_within_a_turn_is_told_from_the_code_of_that_turn(tmp_path, code_ns, sync_ns, sort):
+    run = PlantedRun(tmp_path, {"a": "p"}, SyncsInTurn)
+
+    def write_synced(_write):
+        run.virtual.now_ns += sync_ns
+        return True
+
+    world = run.virtual.processes["p"]
+    world.write_synced = write_synced
+
+    assert culprit(run.read(run.ask("a", SyncsInTurn.put(code_ns))))[:2] == (sort, "a")
+    assert any(event == "slow_handler" for _, _, event, _ in run.virtual.logs) == (sort == "code")
+    assert world.kernel.cells["a"].busy_ns == code_ns

@@ -17,11 +17,14 @@ class TurnDisk:
         self.folder = cell.folder
 
     def write_synced(self, write: Write) -> bool:
-        """Send the actor's messages so far, and write and sync. False means: use `Disk` instead."""
+        """Send the actor's messages so far, and write and sync. Call this in `on_turn_end`.
+
+        After False, write by `Disk`, and do not try again in this turn: a recording has only the writes that were done.
+        """
         kernel = self._cell.kernel
         is_done = kernel.surroundings.write_synced(self._cell, write)
-        if is_done and kernel.tap is not None:
-            kernel.tap.operation(self._cell, 0, write)
+        if is_done:
+            kernel.observers.operation(self._cell, 0, write)
         return is_done
 
     def send_now(self) -> None:

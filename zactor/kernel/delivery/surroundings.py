@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from zactor.kernel import events
 from zactor.kernel.actors.dispatcher import Dispatcher
 from zactor.kernel.asking.cancelling import take_out
+from zactor.kernel.formats.timeline import IN_COMMIT, IN_TURN_END, LAP_NS
 from zactor.kernel.tap import digest_of
 
 if TYPE_CHECKING:
@@ -131,11 +132,21 @@ class RealSurroundings:
         disk = kernel.waits.disk_of(cell)
         if disk.dirty or disk.wanted or disk.in_flight or kernel.disk_failure is not None:
             return False  # an earlier write must become durable first, and a snapshot's sync may take long
+        if kernel.timeline is not None and (now_ns := kernel.world.now_ns()) - kernel.lap_ns > LAP_NS:
+            kernel.timeline.lap(cell, kernel.current.id, IN_TURN_END, now_ns)
         if kernel.peers.due:
             kernel.peers.flush()
+        began_ns = kernel.world.now_ns()
         is_done: bool = write_synced(write)
-        if is_done and kernel.tap is not None:
-            kernel.tap.input(cell, "written")
+        now_ns = kernel.world.now_ns()
+        # The wait for the disk is no work of the actor's code, so neither `top` nor a trace nor the log blames that.
+        cell.busy_ns -= now_ns - began_ns
+        if now_ns - began_ns > LAP_NS:
+            kernel.slow.excuse(began_ns, now_ns - began_ns)
+        if now_ns - kernel.lap_ns > LAP_NS:
+            kernel.observers.lap(cell, kernel.current.id, IN_COMMIT, now_ns)
+        if is_done:
+            kernel.observers.input(cell, "written")
         return is_done
 
     def output(self, cell: Cell, kind: str, values: object) -> None:

@@ -28,7 +28,7 @@ SUSPENDED, HOLDING, FINISHED, QUEUED, BEGUN, BATCHED, AWAITING = range(7)
 """
 
 IN_HANDLER, IN_SEVERAL, IN_TURN_END, IN_COMMIT = range(4)
-"""The work of a lap: the handler of one message, those of several, `on_turn_end`, or a durable actor's commit."""
+"""The work of a lap: the handler of one message, those of several, `on_turn_end`, or a commit to the disk."""
 
 SLEEP, THREAD, CALL, FILE, SYNC, CAPACITY, ITEMS, READER = range(8)
 """The sorts of waits. The reader of a stream waits for `ITEMS`, and its writer for the `READER`."""

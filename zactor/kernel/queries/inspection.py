@@ -295,6 +295,15 @@ class SlowHandlers:
         self._logged_ns: dict[tuple[type[Actor], str], int] = {}  # has no more entries than there are handlers
         self._parts_ns = 0  # the time of all parts of the turn that had the last part
         self._longest: _TurnPart | None = None  # of these parts
+        self._synced_ns = 0  # when the last long sync within a turn began
+        self._syncs_ns = 0  # the time of all long syncs of that turn
+
+    def excuse(self, began_ns: int, span_ns: int) -> None:
+        """Note a long sync within this turn, which does not make the turn's handler slow."""
+        if self._synced_ns < self._kernel.now_ns:
+            self._syncs_ns = 0
+        self._synced_ns = began_ns
+        self._syncs_ns += span_ns
 
     def add_part(self, began_ns: int, busy_ns: int, described: Callable[[], tuple[str, str]]) -> None:
         """Note long work for another object than the actor. `described` returns its text and its place in the code."""
@@ -308,6 +317,8 @@ class SlowHandlers:
     def add(self, cell: Cell, mail: Mail, busy_ns: int, count: int) -> None:
         """Note a turn that took too long for `count` inputs. `mail` was the last input."""
         now_ns = self._kernel.world.now_ns()
+        if self._synced_ns >= self._kernel.now_ns and busy_ns - self._syncs_ns <= SLOW_NS:
+            return
         if self._kernel.hooks.on_slow_turn is not None:
             self._kernel.hooks.on_slow_turn(cell, mail if count <= 1 else None, busy_ns)
         if count > 1 and cell not in self.watched:
