@@ -21,6 +21,9 @@ from .messages import COPIES_MAX, PAGE_SIZE_MAX, Checksum, ChunkId, FileRange, S
 OPERATIONS_MAX = 1_024
 """The most changes in the body of a `Submit`."""
 
+BEGUN_MAX = 64
+"""The most puts that one `Begin` opens."""
+
 PARTS_MAX = 10_000
 """The most parts of a composed file, as in S3."""
 
@@ -178,7 +181,7 @@ class Begin(Change, frozen=True, tag="begin"):
     not fit, all are refused with `NoRoom`.
     """
 
-    sizes: Annotated[tuple[Size | None, ...], msgspec.Meta(min_length=1, max_length=64)]
+    sizes: Annotated[tuple[Size | None, ...], msgspec.Meta(min_length=1, max_length=BEGUN_MAX)]
 
 
 class Allocate(Change, frozen=True, tag="allocate"):

@@ -17,7 +17,7 @@ The handlers interleave, so the state may change at every `await`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from typing import ClassVar
 
 from zactor.actor import Actor, Down, NodeConfig, Up, Zone, on
@@ -25,7 +25,7 @@ from zactor.errors import Corrupt
 from zactor.message import Envelope, Message
 from zactor.units import ByteSize, Duration, format_size
 
-from ..chunks import content_crc
+from ..clients.batches import verified
 from ..clients.layout import whole_ranges
 from ..messages import (
     BLOCK_SIZE,
@@ -53,7 +53,9 @@ from ..messages import (
     ReopenChunk,
     SealChunk,
     SetAside,
+    SourceChunk,
     StaleVersion,
+    StoreBatch,
     StoreSmall,
     Survey,
     WriteChunk,
@@ -235,21 +237,34 @@ class FileServer(Actor):
     @on(interleave=True)
     async def store_small(self, message: StoreSmall) -> None:
         """Verify a small chunk, and append it to the open segment. Acknowledge when the chunk is durable."""
+        chunk = SourceChunk(message.chunk, len(message.content), message.crc, ())
+        await self.store_batch(StoreBatch(chunks=(chunk,), content=message.content))
+
+    @on(interleave=True)
+    async def store_batch(self, message: StoreBatch) -> None:
+        """Verify small chunks, and append them to the open segment. Acknowledge when all of them are durable."""
         self._guard.check_bound()
-        chunk = message.chunk
-        size = len(message.content)
-        if size > SMALL_SIZE_MAX:
-            raise BadFrame(
-                f"{self._store.name(chunk)} has {size} bytes, but a small chunk may have at most {SMALL_SIZE_MAX}"
-            )
-        if content_crc(message.content) != message.crc:
-            raise Corrupt(f"{self._store.name(chunk)} was damaged in transit: its checksum is wrong")
-        if self._store.holdings.get(chunk) is not None:
-            await self._store.confirm(chunk, size, message.crc)
-            return
-        self._space.check(size)
-        await self._space.written(self._store.segments.store(chunk, message.content, message.crc))
-        self._store.stored(chunk)
+        contents = verified(message.chunks, message.content)
+        for each in message.chunks:
+            if each.size > SMALL_SIZE_MAX:
+                name = self._store.name(each.chunk)
+                raise BadFrame(f"{name} has {each.size} bytes, but a small chunk may have at most {SMALL_SIZE_MAX}")
+            if each.chunk not in contents:
+                raise Corrupt(f"{self._store.name(each.chunk)} was damaged in transit: its checksum is wrong")
+        await self._keep_small(message.chunks, contents)
+
+    async def _keep_small(self, chunks: Sequence[SourceChunk], contents: Mapping[int, bytes]) -> None:
+        """Make verified small chunks durable. Some may be here already, if the request is repeated."""
+        new = {each.chunk: each for each in chunks if self._store.holdings.get(each.chunk) is None}
+        if new:
+            self._space.check(sum(each.size for each in new.values()))
+            records = [(chunk, contents[chunk], each.crc) for chunk, each in new.items()]
+            await self._space.written(self._store.segments.store(*records))
+        for each in chunks:
+            if new.get(each.chunk) is each:
+                self._store.stored(each.chunk)
+            else:
+                await self._store.confirm(each.chunk, each.size, each.crc)
         self._tend()
 
     @on(interleave=True)
@@ -393,7 +408,7 @@ class FileServer(Actor):
         small = self._store.small_among(message.chunks)
         if len(small) > 1:  # after a merge there are hundreds
             self._guard.check_fence(message)
-            await self._store.segments.drop_all(list(small))
+            await self._store.segments.drop(*small)
             others = tuple([chunk for chunk in message.chunks if chunk not in small])
             message = DropChunks(volume=message.volume, chunks=others, fence=message.fence)
         for chunk in message.chunks:

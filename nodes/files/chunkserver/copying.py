@@ -56,7 +56,7 @@ async def _from_sources(actor: Actor, store: ChunkStore, wanted: CopyChunk, name
     """Fetch a chunk from other servers, and store it durably: in the open segment if small, or else as a file."""
     if wanted.size <= SMALL_SIZE_MAX:
         piece = await _from_any(TransferWatch(actor), wanted, _Range(0, wanted.size), None)
-        await store.segments.store(wanted.chunk, piece.content, wanted.crc)
+        await store.segments.store((wanted.chunk, piece.content, wanted.crc))
         return
     checksums = await _checksums(actor, wanted)
     await store_whole(actor, store, name, checksums, lambda file: _fetch_pieces(actor, wanted, checksums, file))

@@ -34,7 +34,7 @@ async def join(actor: Actor, store: ChunkStore, wanted: JoinRanges) -> None:
     checksums = block_checksums(content)
     name = SealedName(wanted.chunk, len(content), seal_crc(checksums))
     if name.size <= SMALL_SIZE_MAX:
-        await store.segments.store(name.chunk, content, name.crc)
+        await store.segments.store((name.chunk, content, name.crc))
         return
 
     async def write(file: str) -> None:

@@ -12,7 +12,8 @@ space a server has, the sooner it merges. Once a day it rewrites each segment th
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Iterable, Iterator, Sequence
+from typing import TypeAlias
 
 import msgspec
 
@@ -63,6 +64,10 @@ class UnsealedSegment(msgspec.Struct, eq=False):
     number: int
     entries: list[SegmentRecord]
     is_named: bool = False  # the file's name is durable
+
+
+_Appended: TypeAlias = tuple[UnsealedSegment, Sequence[SegmentRecord], Awaitable[None]]
+"""A write in flight to the end of a segment, and the records in that write."""
 
 
 class MergedRecord(msgspec.Struct):
@@ -166,30 +171,47 @@ class SegmentStore:
             self._usage.stored(number, entry, was)
 
     # --- writing
-    async def store(self, chunk: int, content: bytes, crc: int) -> None:
-        """Append a small chunk to the open segment, and wait until the chunk is durable. Raises `DiskFull`."""
-        unsealed = self._open_for(OVERHEAD + len(content))
-        entry = SegmentRecord(chunk, self._usage.segments[unsealed.number].size, len(content), crc)
-        try:
-            await self._append(unsealed, entry, chunk_record(chunk, content))
-        except DiskFull:
-            unsealed.entries.remove(entry)  # the segment's size stays: later records may lie behind this one
-            if self._holdings.get(chunk) == ChunkLocation(entry.size, entry.crc, unsealed.number, entry.offset):
-                self._holdings.remove(chunk)
+    async def store(self, *chunks: tuple[int, bytes, int]) -> None:
+        """Append small chunks, each as id, content and checksum, and wait until they are durable. Raises `DiskFull`."""
+        appended = self._append(chunks)
+        full = None
+        for unsealed, entries, write in appended:
+            try:
+                await write
+            except DiskFull as error:
+                full = error
+                self._take_back(unsealed, entries)
+        if full is not None:
+            raise full
+        for unsealed, _, _ in appended:
+            await self._durable(unsealed)
+
+    def _append(self, chunks: Iterable[tuple[int, bytes | None, int]]) -> list[_Appended]:
+        """Begin to write records, with one write for each segment. They count at once. No content means a tombstone."""
+        added: dict[UnsealedSegment, list[tuple[SegmentRecord, bytes]]] = {}
+        for chunk, content, crc in chunks:
+            stored = tombstone_record(chunk) if content is None else chunk_record(chunk, content)
+            unsealed = self._open_for(len(stored))
+            segment = self._usage.segments[unsealed.number]
+            entry = SegmentRecord(chunk, segment.size, len(stored) - OVERHEAD, crc, is_tombstone=content is None)
+            segment.size += len(stored)
+            unsealed.entries.append(entry)
+            self._note(unsealed.number, entry)
+            added.setdefault(unsealed, []).append((entry, stored))
+        appended: list[_Appended] = []
+        for unsealed, records in added.items():
+            entries, parts = zip(*records, strict=True)
+            write = self._disk.write(self._file(unsealed.number), entries[0].offset, b"".join(parts))
+            appended.append((unsealed, entries, write))
+        return appended
+
+    def _take_back(self, unsealed: UnsealedSegment, entries: Iterable[SegmentRecord]) -> None:
+        """Stop counting the records of a failed write. The segment's size stays: later records may lie behind them."""
+        for entry in entries:
+            unsealed.entries.remove(entry)
+            if self._holdings.get(entry.chunk) == ChunkLocation(entry.size, entry.crc, unsealed.number, entry.offset):
+                self._holdings.remove(entry.chunk)
                 self._usage.unstored(unsealed.number, entry)
-            raise
-        await self._durable(unsealed)
-
-    def _append(self, unsealed: UnsealedSegment, entry: SegmentRecord, stored: bytes) -> Awaitable[None]:
-        """Begin to write a record at the end of the open segment. The record counts at once."""
-        written = self._disk.write(self._file(unsealed.number), entry.offset, stored)
-        self._enter(unsealed, entry)
-        return written
-
-    def _enter(self, unsealed: UnsealedSegment, entry: SegmentRecord) -> None:
-        self._usage.segments[unsealed.number].size += entry.record_size
-        unsealed.entries.append(entry)
-        self._note(unsealed.number, entry)
 
     async def _durable(self, unsealed: UnsealedSegment) -> None:
         """Wait until a segment's records and its name are durable. Handlers that wait together share a sync."""
@@ -260,33 +282,17 @@ class SegmentStore:
         return await self._disk.read(self._file(location.segment), location.offset, OVERHEAD + location.size)
 
     # --- removing chunks
-    async def drop(self, chunk: int) -> None:
-        """Drop a small chunk by a tombstone. If the disk is full, the chunk may return at a restart, as garbage."""
-        unsealed = self._open_for(OVERHEAD)
-        entry = SegmentRecord(chunk, self._usage.segments[unsealed.number].size, size=0, crc=0, is_tombstone=True)
-        self._may_merge = True
-        try:
-            await self._append(unsealed, entry, tombstone_record(chunk))
-        except DiskFull:
-            self._actor.log.warning("tombstone_not_written", chunk=f"{chunk:016x}")
+    async def drop(self, *chunks: int) -> None:
+        """Drop small chunks by tombstones, all before the first `await`.
 
-    async def drop_all(self, chunks: list[int]) -> None:
-        """Drop small chunks as `drop` does, all before the first `await`, and with one write for each segment."""
-        starts: dict[int, int] = {}  # by segment: the offset of the first tombstone
-        tombstones: dict[int, list[bytes]] = {}  # by segment
-        for chunk in chunks:
-            unsealed = self._open_for(OVERHEAD)
-            offset = self._usage.segments[unsealed.number].size
-            self._enter(unsealed, SegmentRecord(chunk, offset, size=0, crc=0, is_tombstone=True))
-            starts.setdefault(unsealed.number, offset)
-            tombstones.setdefault(unsealed.number, []).append(tombstone_record(chunk))
+        If the disk is full, a chunk may return at a restart, as garbage.
+        """
         self._may_merge = True
-        writes = [self._disk.write(self._file(each), starts[each], b"".join(tombstones[each])) for each in starts]
-        for write in writes:
+        for _, entries, write in self._append([(chunk, None, 0) for chunk in chunks]):
             try:
                 await write
             except DiskFull:
-                self._actor.log.warning("tombstone_not_written", chunk=f"{chunks[0]:016x}", count=len(chunks))
+                self._actor.log.warning("tombstone_not_written", chunk=f"{entries[0].chunk:016x}", count=len(entries))
 
     def lost(self, chunk: int) -> None:
         """Take a damaged small chunk out of the index.

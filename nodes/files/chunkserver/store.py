@@ -162,7 +162,7 @@ class ChunkStore:
         if location is not None and (location.size, location.crc) == (name.size, name.crc):
             with suppress(Corrupt):
                 piece = await self.segments.piece(name.chunk, location)
-                await self.segments.store(name.chunk, piece.content, name.crc)
+                await self.segments.store((name.chunk, piece.content, name.crc))
                 return True
         for file in await self._disk.list(ASIDE):
             if file.partition(".")[2] == str(name) and await self.files.holds(f"{ASIDE}/{file}", name):

@@ -1,8 +1,8 @@
 """Operations on whole folders, for programs with asyncio: walk, remove, copy, put and get.
 
-`plans` decides which source goes where, and this module carries the plan out. A get first takes the files of up to
-64 KiB, in batches. Other files go 16 at a time, or 2 large ones, which fill the network. The failure of one file goes
-into the report, and does not stop the others. With `resume`, files that have the same content already are skipped.
+`plans` decides which source goes where, and this module carries the plan out. Files of up to 64 KiB go first, in
+batches. Of the others, 16 go at a time, or 2 large files, which fill the network. The failure of one file goes into the
+report, and does not stop the other files. With `resume`, files that have the same content already are skipped.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from ..chunks import block_checksums, seal_crc
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotAFolder, NotFound, NotUpgraded
 from ..operations import Denied, MakeLink, Remove, Rename, Stat
 from ..paths import join as join
+from .batch_puts import put_batch
 from .batches import BatchReader, in_batches
 from .client import FilesClient, IdClient
 from .localfiles import LocalSide, link_locally, make_local_folder, part_of, whole_file
@@ -189,7 +190,11 @@ async def put_planned(
     async with _TransferPool(progress) as pool:
         for refused in plan.refused:
             pool.note_failure(refused.target, refused.error)
+        batched = [step for step in plan.steps if step.found.kind == "folder" or (_is_small(step) and not resume)]
+        ended = await pool.run_batches(batched, partial(put_batch, IdClient(files).metadata), attrgetter("target"))
         for step in plan.steps:
+            if step.number in ended:
+                continue
             if step.found.kind == "file":
                 await pool.start(step.target, step.found.size, partial(_put_step, files, step, pool, resume=resume))
             elif step.found.kind == "other":
@@ -363,7 +368,7 @@ class _TransferPool:
         for batch in in_batches(steps, attrgetter("found.size"), BATCH_SIZE):
             try:
                 sizes = await transfer(batch)
-            except Failure as error:  # of the metadata server; a second attempt might make a change twice
+            except Exception as error:  # the metadata server has failed, and another attempt may repeat a change
                 self._report.problems += [PathProblem(path_of(step), error) for step in batch]
                 ended.update(step.number for step in batch)
                 continue

@@ -192,9 +192,9 @@ MUTANTS = (
     Mutant(
         "a small chunk that is on its way is called safe",
         SERVER,
-        "            await self._store.confirm(chunk, size, message.crc)\n",
-        "            if self.sealed(chunk) != (size, message.crc):\n"
-        "                await self._store.confirm(chunk, size, message.crc)\n",
+        "            else:\n                await self._store.confirm(each.chunk",
+        "            elif self.sealed(each.chunk) != (each.size, each.crc):\n"
+        "                await self._store.confirm(each.chunk",
         may_survive=True,
     ),
     Mutant(

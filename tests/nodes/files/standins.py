@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from nodes.files.chunks import bad_block, block_checksums, content_crc, pack_checksums, seal_crc
+from nodes.files.clients.batches import verified
 from nodes.files.messages import (
     BLOCK_SIZE,
     BadFrame,
@@ -25,6 +26,7 @@ from nodes.files.messages import (
     ReopenChunk,
     SealChunk,
     StaleVersion,
+    StoreBatch,
     StoreSmall,
     WriteChunk,
 )
@@ -223,6 +225,8 @@ class Cluster(AskSoon):
                 server.seal(message)
             case StoreSmall():
                 server.sealed[message.chunk] = message.content
+            case StoreBatch():
+                server.sealed |= verified(message.chunks, message.content)
             case ReopenChunk():
                 return server.reopen(message)
             case ReadChunk():

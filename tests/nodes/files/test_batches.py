@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 from pathlib import Path
@@ -12,10 +13,10 @@ import pytest
 from nodes.files import operations as op
 from nodes.files.clients import batches, trees
 from nodes.files.clients.batches import BATCH_COUNT
-from nodes.files.messages import READ_SIZE, SMALL_SIZE_MAX, ReadChecksums, ReadChunk, ReadSmall
-from tests.nodes.files.differential import local_tree
-from tests.nodes.files.timed import TimedCluster, timed
-from zactor.errors import Corrupt, Refused
+from nodes.files.messages import READ_SIZE, SMALL_SIZE_MAX, ReadChecksums, ReadChunk, ReadSmall, StoreBatch, StoreSmall
+from tests.nodes.files.differential import fill_local, local_tree
+from tests.nodes.files.timed import TimedCluster, changes_in, timed
+from zactor.errors import ConnectionLost, Corrupt, OutcomeUnknown, Refused, Unhandled
 from zactor.replication.messages import Query, Unavailable
 
 FEW = {"/a": b"1", "/b": b"22", "/empty": b"", "/sub": None, "/sub/c": b"333"}
@@ -179,3 +180,125 @@ async def test_a_get_goes_file_by_file_if_the_query_is_unknown_but_not_without_a
     got = await trees.get_tree(cluster.files, "/t", tmp_path / "t")
 
     assert (len({each.path for each in got.problems}), got.files) == (failed, 4 - failed)
+
+
+# --- puts
+async def stored_tree(cluster: TimedCluster) -> dict[str, Any]:
+    """Return the tree below `/t`, after checking that each file has its copies, and that no put is open."""
+    assert (await cluster.checked()).problems == []
+    for _ in range(2):  # the second call finds the client idle
+        await cluster.files.renew()
+    assert cluster.namespace.writes.puts == {}
+    found = [each async for each in trees.walk(cluster.files, "/t")][1:]
+    return {path[2:]: await cluster.files.read(path) if stat.kind == "file" else None for path, stat in found}
+
+
+@timed
+async def test_a_put_makes_folders_and_files_in_batches(tmp_path):
+    tree = many(BATCH_COUNT) | FEW | {f"/sub/{number}": None for number in range(50)}
+    fill_local(tmp_path, tree)
+    cluster = TimedCluster(copies=2)
+    progress = []
+
+    report = await trees.put_tree(cluster.files, tmp_path, "/t", progress=lambda *done: progress.append(done))
+
+    assert (len(cluster.asked) < 20, cluster.sent(StoreSmall)) == (True, [])
+    assert progress[-1] == (report.files, report.bytes) == (BATCH_COUNT + 4, 5 * BATCH_COUNT + 6)
+    assert await stored_tree(cluster) == tree
+
+
+@timed
+async def test_a_batch_gives_new_names_the_local_mode_and_keeps_that_of_others(tmp_path):
+    cluster = await holding({"/a": b"old", "/empty": b"old"})
+    fill_local(tmp_path, FEW | {"/void": b""})
+    for name in ("a", "b", "empty", "void", "sub"):
+        (tmp_path / name).chmod(0o700)
+
+    await trees.put_tree(cluster.files, tmp_path, "/t")
+
+    modes = {stat.name: stat.mode async for stat in cluster.files.list("/t")}
+    assert modes == {"a": 0o644, "empty": 0o644, "b": 0o700, "void": 0o700, "sub": 0o700}
+    assert await stored_tree(cluster) == FEW | {"/void": b""}
+
+
+@pytest.mark.parametrize("error", [Unhandled("it is older"), ConnectionLost("it is away")])
+@pytest.mark.parametrize("failing", ["store/0", "store/1", "store/2"])
+@timed
+async def test_a_batch_commits_no_file_that_lacks_a_copy_and_leaves_no_put_open(tmp_path, error, failing):
+    tree = many(BATCH_COUNT + 9)
+    fill_local(tmp_path, tree)
+    cluster = TimedCluster(copies=2)
+    open_puts = []
+
+    def refuse(server: str, message: Any) -> None:
+        open_puts.append(len(cluster.namespace.writes.puts))
+        if server == failing and isinstance(message, StoreBatch):
+            raise error
+
+    cluster.before = refuse
+    report = await trees.put_tree(cluster.files, tmp_path, "/t")
+
+    assert (report, await stored_tree(cluster)) == (trees.TreeReport(len(tree), 5 * len(tree)), tree)
+    assert max(open_puts) < BATCH_COUNT
+
+
+@timed
+async def test_a_put_takes_a_file_that_has_grown_and_names_one_that_has_gone_or_is_refused(tmp_path):
+    fill_local(tmp_path, FEW)
+    cluster = TimedCluster(copies=2)
+    plan = await trees._plan(trees.LocalSide(), trees.StoredSide(cluster.files), str(tmp_path), "/t")
+    (tmp_path / "a").write_bytes(bytes(SMALL_SIZE_MAX + 1))
+    (tmp_path / "b").unlink()
+    await cluster.files.mkdir("/t/sub/c", parents=True)
+
+    report = await trees.put_planned(cluster.files, plan)
+
+    assert (sorted(each.path for each in report.problems), report.files) == (["/t/b", "/t/sub/c"], 2)
+    assert await stored_tree(cluster) == {"/a": bytes(SMALL_SIZE_MAX + 1), "/empty": b"", "/sub": None, "/sub/c": None}
+
+
+@timed
+async def test_an_overlong_path_fails_alone(tmp_path):
+    fill_local(tmp_path, {"/a": b"1", "/" + "b" * 200: b"2"})
+    cluster = TimedCluster(copies=2)
+    top = "/t" + f"/{'d' * 199}" * 20
+    await cluster.files.mkdir(top, parents=True)
+
+    report = await trees.put_tree(cluster.files, tmp_path, top)
+
+    assert ([each.path for each in report.problems], report.files) == ([f"{top}/{'b' * 200}"], 1)
+    assert (await stored_tree(cluster))[f"{top[2:]}/a"] == b"1"
+
+
+@timed
+async def test_files_whose_commit_has_no_answer_are_named_and_not_put_again(tmp_path):
+    fill_local(tmp_path, FEW)
+    cluster = TimedCluster(copies=2)
+
+    def lose(_server: str, message: Any) -> None:
+        if any(isinstance(change, op.Commit) for change in changes_in(message)):
+            raise ConnectionLost("the answer is lost")
+
+    cluster.after = lose
+    report = await trees.put_tree(cluster.files, tmp_path, "/t")
+
+    assert {each.path: type(each.error) for each in report.problems} == {
+        f"/t{path}": OutcomeUnknown for path in ("", *FEW)
+    }
+    assert (report.files, cluster.sent(StoreSmall)) == (0, [])
+
+
+@pytest.mark.parametrize("during", [op.Begin, StoreBatch])
+@timed
+async def test_a_cancelled_batch_leaves_no_put_open(tmp_path, during):
+    fill_local(tmp_path, FEW)
+    cluster = TimedCluster(copies=2)
+    await cluster.files.mkdir("/t")
+    cluster.delay_s = lambda _server, message: 0.01
+    putting = asyncio.ensure_future(trees.put_tree(cluster.files, tmp_path, "/t"))
+    cluster.after = lambda _server, _message: putting.cancel() if cluster.sent(during) else None
+
+    await asyncio.wait([putting])
+    await asyncio.sleep(1)
+
+    assert (putting.cancelled(), await stored_tree(cluster)) == (True, {})

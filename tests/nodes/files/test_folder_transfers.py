@@ -19,7 +19,16 @@ from nodes.files.clients import cli_transfers, trees
 from nodes.files.clients.cli_transfers import CopyOptions
 from nodes.files.clients.localfiles import part_of
 from nodes.files.clients.splicing_user import TrialSplice
-from nodes.files.messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, ReadChunk, StoreSmall, WriteChunk
+from nodes.files.messages import (
+    READ_SIZE,
+    SMALL_SIZE_MAX,
+    AlreadyExists,
+    NoRoom,
+    ReadChunk,
+    StoreBatch,
+    StoreSmall,
+    WriteChunk,
+)
 from tests.nodes.files.differential import MemoryFiles, fill_local, local_tree
 from tests.nodes.files.timed import BYTES, CHUNK, TimedCluster, timed
 from tests.nodes.files.tree_copies import files  # noqa: F401 - a fixture
@@ -43,7 +52,7 @@ async def test_small_and_large_files_have_their_own_limits(tmp_path, monkeypatch
     cluster = TimedCluster()
     cluster.slow({StoreSmall: 1.0})
 
-    await trees.put_tree(cluster.files, tmp_path, "/to")
+    await trees.put_tree(cluster.files, tmp_path, "/to", resume=True)  # which puts no files in batches
 
     assert cluster.most_at_once[StoreSmall] == at_once
     assert (await trees.copy_tree(cluster.files, "/to", "/copy")).bytes == 4 * size
@@ -267,6 +276,8 @@ def test_each_problem_is_one_line_with_its_path_and_the_first_gives_the_code(fil
     errors = {b"12": OSError(errno.EIO, "unreadable", "mine"), b"1": KeyError("bug")}
 
     def fail(_server: str, message: Any) -> None:
+        if isinstance(message, StoreBatch):
+            raise NoRoom("not for a batch")
         if isinstance(message, StoreSmall):
             raise errors[message.content]
 

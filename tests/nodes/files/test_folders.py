@@ -13,7 +13,7 @@ import pytest
 from nodes.files.clients import trees
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.localfiles import part_of
-from nodes.files.messages import BadPath, NotEmpty, NotFound, ReadChunk, StoreSmall, WriteChunk
+from nodes.files.messages import BadPath, NotEmpty, NotFound, ReadChunk, StoreBatch, StoreSmall, WriteChunk
 from tests.nodes.files.standins import Cluster
 from zactor.errors import Corrupt
 from zactor.message import Message, Ref
@@ -108,7 +108,7 @@ def test_what_is_there_already_is_left(tree: Path, tmp_path: Path) -> None:
         cluster.asked.clear()
         (tree / "sub" / "07").write_bytes(b"x" * 700)  # of the same size, but another
         put = await trees.put_tree(files, tree, "/t", resume=True)
-        sent = count(cluster, StoreSmall) + count(cluster, WriteChunk)
+        sent = count(cluster, StoreSmall) + count(cluster, StoreBatch) + count(cluster, WriteChunk)
         got = await trees.get_tree(files, "/t", back, resume=True)
         assert (sent, count(cluster, ReadChunk)) == (2, 1)
         return [put, got]
@@ -188,7 +188,7 @@ def test_whatever_a_task_fails_with_is_said_with_its_file(tree: Path, monkeypatc
 
     monkeypatch.setattr(FilesClient, "put", fail_once)
 
-    report = run(cluster, lambda files: trees.put_tree(files, tree, "/t"))
+    report = run(cluster, lambda files: trees.put_tree(files, tree, "/t", resume=True))
 
     assert [(problem.path, type(problem.error)) for problem in report.problems] == [("/t/sub/07", AssertionError)]
     assert report.files == 31
@@ -332,7 +332,7 @@ def test_sixteen_small_files_are_under_way_at_once_and_two_large_ones(tmp_path: 
                 now[kind] -= 1
 
         files.put = put  # type: ignore[method-assign]
-        return await trees.put_tree(files, tmp_path, "/t")
+        return await trees.put_tree(files, tmp_path, "/t", resume=True)  # which puts no files in batches
 
     report = run(cluster, work)
     assert (report.files, report.problems) == (66, [])
