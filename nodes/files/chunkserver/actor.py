@@ -25,8 +25,9 @@ from zactor.errors import Corrupt
 from zactor.message import Envelope, Message
 from zactor.units import ByteSize, Duration, format_size
 
-from ..clients.batches import verified
+from ..clients.batches import BatchReader, verified
 from ..clients.layout import whole_ranges
+from ..clients.transfers import TransferWatch
 from ..messages import (
     BLOCK_SIZE,
     BUCKETS,
@@ -36,6 +37,7 @@ from ..messages import (
     READ_SIZE,
     SMALL_SIZE_MAX,
     BadFrame,
+    CopyBatch,
     CopyChunk,
     DropChunks,
     HeldChunk,
@@ -252,6 +254,14 @@ class FileServer(Actor):
             if each.chunk not in contents:
                 raise Corrupt(f"{self._store.name(each.chunk)} was damaged in transit: its checksum is wrong")
         await self._keep_small(message.chunks, contents)
+
+    @on(interleave=True)
+    async def copy_batch(self, message: CopyBatch) -> tuple[int, ...]:
+        """Fetch small chunks from other servers. Return the ids of those that are verified and durable."""
+        self._guard.check_bound()
+        contents = await BatchReader(TransferWatch(self)).read(message.chunks)
+        await self._keep_small([each for each in message.chunks if each.chunk in contents], contents)
+        return tuple(contents)
 
     async def _keep_small(self, chunks: Sequence[SourceChunk], contents: Mapping[int, bytes]) -> None:
         """Make verified small chunks durable. Some may be here already, if the request is repeated."""

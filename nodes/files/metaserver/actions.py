@@ -15,7 +15,7 @@ class RepairSettings(msgspec.Struct, frozen=True):
     """The settings of the metadata server that the repair planner needs.
 
     `repair_after_ns`: how long a server may be lost, or be fuller than others, before its chunks are copied elsewhere.
-    `repairs`: the most copies in flight. `balance_rate`: the bytes a second that move from full servers to emptier
+    `repairs`: the slots for copies in flight. `balance_rate`: the bytes a second that move from full servers to emptier
     servers; 0 for none. That rate limits neither repairs nor drains, since somebody waits for those.
     """
 
@@ -62,7 +62,7 @@ class Copy(msgspec.Struct, frozen=True):
 
 
 class ProposeChange(msgspec.Struct, frozen=True):
-    """An action: propose a change of the namespace to the log. Then call `on_outcome`."""
+    """An action: propose a change of the namespace to the log. Then call `on_outcomes`."""
 
     change: Report | Lost | Relocate
 

@@ -85,11 +85,11 @@ class Metadata(RaftPeer):
 
     `lease`: how long a client may be silent before its puts and pins end. `survey_every`: how often the file servers
     are asked for their inventories. `repair_after`: how long a file server may be away before its chunks are copied to
-    other servers. `repairs`: the most copies in flight. `balance_rate`: the bytes a second that move from full servers
-    to emptier servers; 0B for none. The other settings are those of a Raft peer.
+    other servers. `repairs`: the most copies in flight, where a batch of small chunks counts as one. `balance_rate`:
+    the bytes a second that move from full to emptier servers; 0B for none. The other settings are those of a Raft peer.
     """
 
-    # `JoinChunks` and `JoinRanges` are left out, so that file servers may be upgraded last. Until then only joins fail.
+    # Joins and `CopyBatch` are left out, so that file servers may be upgraded last. Until then only joins fail.
     servers: Refs[Survey | ListBucket | DropChunks | SetAside | CopyChunk] = link(overflow="drop", follow=True)
     machine: ClassVar[str] = "files.namespace"  # type: ignore[misc]  # a setting of a Raft peer, but fixed here
     machine_settings: ClassVar[dict[str, Any]] = {}  # type: ignore[misc]

@@ -12,8 +12,10 @@ The leader also drives the work on shared content: `upgrading.py`, `merging.py`,
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
@@ -23,9 +25,23 @@ from zactor.message import Message, Ref, encode
 from zactor.replication.messages import NotLeader
 from zactor.replication.resizing import ResizeVerdict
 
+from ..clients.batches import BATCH_COUNT, in_batches
 from ..clients.transfers import Transfer, TransferWatch
-from ..messages import CopyChunk, DropChunks, Inventory, ListBucket, SetAside, Superseded, Survey, WrongVolume
-from ..operations import ContinueSnapshots, Drain, Report, SetClock, decode_outcomes
+from ..messages import (
+    READ_SIZE,
+    SMALL_SIZE_MAX,
+    CopyBatch,
+    CopyChunk,
+    DropChunks,
+    Inventory,
+    ListBucket,
+    SetAside,
+    SourceChunk,
+    Superseded,
+    Survey,
+    WrongVolume,
+)
+from ..operations import ContinueSnapshots, Drain, Outcome, Report, SetClock, decode_outcomes
 from . import draining
 from .actions import Action, Copy, Drop, Job, ListHeld, ProposeChange, PutAside, RepairEvent, RepairSettings
 from .health import Health
@@ -46,6 +62,9 @@ LIST_TIMEOUT_S = 10.0
 DROP_TIMEOUT_S = 30.0
 COPY_TIMEOUT_S = 120.0
 """The timeout of a copy: enough for the largest chunk at half a megabyte a second."""
+
+GATHER_S = 0.02
+"""How long the copy of a small chunk waits for others to the same server: a few steps of a sweep."""
 
 CLOCK_JUMP_NS = 10**8
 """The leader proposes a `SetClock` when the time of day has jumped by more than this."""
@@ -131,8 +150,10 @@ class MetadataLeadership:
         """The jobs that have not begun, by number. Exactly one timer `Act` is set for each."""
         self._number = 0
         """The number of the last job. No number is used twice."""
-        self._outcomes: list[tuple[ProposeChange, bytes]] = []
+        self._outcomes: list[tuple[ProposeChange, Outcome]] = []
         """The planner's proposals that were just applied, with their outcomes. `on_events` follows, and empties it."""
+        self._gathered: dict[tuple[str, str], list[Copy]] = {}
+        """The copies of small chunks that wait for a batch, by server and reason. A job sends each list."""
         self._is_working = False
         """Whether a timer `Work` is set. A timer of an earlier leadership may clear it, which only adds steps."""
         self._is_continuing = False
@@ -245,9 +266,8 @@ class MetadataLeadership:
             self.do(self.planner.on_freed(freed))
         outcomes = self._outcomes
         self._outcomes = []
-        for action, answer in outcomes:
-            outcome = decode_outcomes(answer)[0]
-            self.do(self.planner.on_outcome(action, outcome, now_ns))
+        if outcomes:
+            self.do(self.planner.on_outcomes(outcomes, now_ns))
         if self._namespace.lifetimes.unmerged:
             self.merger.wake()
         self._continue_snapshots()
@@ -300,31 +320,38 @@ class MetadataLeadership:
     # --- carrying out the planner's actions
     def do(self, actions: Iterable[Action]) -> None:
         """Begin the planner's actions in order, and set the timer `Work` if the planner has more names to check."""
+        proposals = []
         for action in actions:
             if isinstance(action, RepairEvent):
                 getattr(self._actor.log, action.level)(action.event, **action.fields)
             elif isinstance(action, ProposeChange):
-                self._propose(action)
+                proposals.append(action)
+            elif isinstance(action, Copy) and action.chunk.size <= SMALL_SIZE_MAX and action.sources:
+                key = (action.server, action.because)
+                if key not in self._gathered:
+                    self._run_later(GATHER_S, partial(self._send_gathered, key))
+                self._gathered.setdefault(key, []).append(action)
             else:
                 if isinstance(action, Drop):
                     self._drop_count += 1
                 self._run_later(0.0, partial(self._send, action))
+        for start in range(0, len(proposals), BATCH_COUNT):
+            self._propose(proposals[start : start + BATCH_COUNT])
         if self.planner.is_busy and not self._is_working:
             self._is_working = True
             self._actor.after(WORK_EVERY_S, Work())
 
-    def _propose(self, action: ProposeChange) -> None:
-        """Propose a change to the log, and have the outcome reported to the planner."""
+    def _propose(self, actions: Sequence[ProposeChange]) -> None:
+        """Propose changes in one entry of the log, and have the outcomes reported to the planner."""
 
         def tell(answer: bytes | Failure) -> None:
-            if isinstance(action.change, Report):
-                self._unreported.discard(action.change.server)
-            if not isinstance(answer, Failure):
-                self._outcomes.append((action, answer))  # the planner must first learn which chunks were freed
+            self._unreported -= {each.change.server for each in actions if isinstance(each.change, Report)}
+            if not isinstance(answer, Failure):  # the planner must first learn which chunks were freed
+                self._outcomes += zip(actions, decode_outcomes(answer), strict=True)
             elif not isinstance(answer, NotLeader):  # without the lead, each further proposal would fail, too
-                self.do(self.planner.on_outcome(action, answer, self._actor.now_ns()))
+                self.do(self.planner.on_outcomes([(each, answer) for each in actions], self._actor.now_ns()))
 
-        self._actor.propose(encode((action.change,)), tell)
+        self._actor.propose(encode(tuple([each.change for each in actions])), tell)
 
     def _follow_time_of_day(self) -> None:
         """Propose `SetClock` if the time of day has jumped, as after the computer has slept."""
@@ -374,6 +401,26 @@ class MetadataLeadership:
             self._freed.add(request.server)
         if not self._is_over:
             self.do(self._on_answer(request, answer))
+
+    async def _send_gathered(self, key: tuple[str, str]) -> None:
+        """Begin the gathered copies of small chunks to one server, in batches. A single copy goes as it is."""
+        for batch in in_batches(self._gathered.pop(key), attrgetter("chunk.size"), READ_SIZE):
+            self._run_later(0.0, partial(self._send_batch, batch) if len(batch) > 1 else partial(self._send, batch[0]))
+
+    async def _send_batch(self, batch: Sequence[Copy]) -> None:
+        """Let a server copy small chunks together. Each chunk that it leaves out gets a request of its own."""
+        chunks = tuple([SourceChunk(each.chunk.chunk, each.chunk.size, each.chunk.crc, each.sources) for each in batch])
+        transfer = Transfer((self._ref(batch[0].server),), chunks[0].chunk, sum(each.size for each in chunks))
+        copied: set[int] = set()
+        with suppress(Failure):
+            copied = set(await TransferWatch(self._actor).ask(CopyBatch(chunks=chunks), transfer, COPY_TIMEOUT_S))
+        if self._is_over:
+            return
+        for copy in batch:
+            if copy.chunk.chunk not in copied:
+                self._run_later(0.0, partial(self._send, copy))
+        if done := [copy for copy in batch if copy.chunk.chunk in copied]:
+            self.do(self.planner.on_copied(done, self._actor.now_ns()))
 
     def _ref(self, name: str) -> Ref[Any]:
         return self._stores.get(name) or Ref(name)  # the server may have left the link since the request was planned
@@ -433,7 +480,7 @@ class MetadataLeadership:
             case Copy():
                 if isinstance(answer, Failure):
                     return planner.on_copy_failed(request, answer, now_ns)
-                return planner.on_copied(request, now_ns)
+                return planner.on_copied([request], now_ns)
 
     def _on_survey(self, name: str, answer: Inventory | Failure) -> list[Action]:
         """Report the result of a survey to the planner, and note how far the first round of surveys has come."""

@@ -8,16 +8,20 @@ delete the new copy, which the namespace then counts. So at most one of the two 
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Iterable, Mapping
 from typing import TypeAlias
 
-from ..messages import PAGE_SIZE_MAX
+from ..messages import PAGE_SIZE_MAX, SMALL_SIZE_MAX
 from .actions import Action, Copy, Drop, PutAside, RepairEvent
 from .sweeps import RETRY_NS
 
 CopyKey: TypeAlias = tuple[str, int]
 """The name of a server, and the id of a chunk."""
+
+SLOT_SIZE = 1 << 20
+SMALL_PER_SLOT = 128
+"""A large chunk takes a whole slot for copies. Small chunks share one, up to so many bytes and so many chunks."""
 
 
 class PendingWork:
@@ -26,6 +30,8 @@ class PendingWork:
     def __init__(self) -> None:
         self._copying: dict[CopyKey, Copy] = {}  # from the request until the namespace knows of the copy
         self.copying: Mapping[CopyKey, Copy] = self._copying  # the same dictionary, for other classes to read
+        self.load = 0  # of those copies, where `SLOT_SIZE` is one slot
+        self.coming: Counter[str] = Counter()  # by server: the bytes that those copies bring, less those they replace
         self._dropping: set[CopyKey] = set()  # drops and quarantines, from the request until its end
         self.heals: OrderedDict[CopyKey, None] = OrderedDict()  # these wait only for a slot
         self._postponed: OrderedDict[CopyKey, int] = OrderedDict()  # heals that could not be done, and when to retry
@@ -48,10 +54,18 @@ class PendingWork:
     def begin_copy(self, copy: Copy) -> None:
         """Note a copy as in flight, which protects it from drops. The caller has checked `is_in_flight`."""
         self._copying[copy.server, copy.chunk.chunk] = copy
+        self._count(copy, 1)
 
     def end_copy(self, name: str, chunk: int) -> None:
         """Note that a copy has failed, is not needed, or is known to the namespace now."""
-        self._copying.pop((name, chunk), None)
+        if (name, chunk) in self._copying:
+            self._count(self._copying.pop((name, chunk)), -1)
+
+    def _count(self, copy: Copy, sign: int) -> None:
+        size = copy.chunk.size
+        self.load += sign * (SLOT_SIZE if size > SMALL_SIZE_MAX else max(size, SLOT_SIZE // SMALL_PER_SLOT))
+        self.coming[copy.server] += sign * size
+        self.coming[copy.instead] -= sign * size
 
     # --- heals
     def heal(self, name: str, chunk: int) -> bool:

@@ -68,11 +68,7 @@ class Rebalancer:
 
     def refresh(self, now_ns: int) -> None:
         """Update `balance` with the servers that are up, and with the bytes of the copies in flight."""
-        coming: Counter[str] = Counter()
-        for copy in self._pending.copying.values():
-            coming[copy.server] += copy.chunk.size
-            coming[copy.instead] -= copy.chunk.size
-        self.balance.refresh({*self._servers.up()}, coming, now_ns)
+        self.balance.refresh({*self._servers.up()}, self._pending.coming, now_ns)
 
     def better(self, chunk: Chunk, *, is_even: bool = True) -> Move | None:
         """Return the best move for a copy of a chunk, or None. With `is_even`, the fullness of servers is no reason."""

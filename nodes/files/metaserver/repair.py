@@ -35,7 +35,7 @@ from .health import Health
 from .known_servers import KnownServers
 from .namespace import Namespace
 from .open_files import FreedChunk
-from .pending import PendingWork
+from .pending import SLOT_SIZE, PendingWork
 from .rebalance import Rebalancer
 from .rereplication import Rereplicator
 
@@ -179,15 +179,15 @@ class RepairPlanner:
         return actions + self._advance(now_ns)
 
     def _advance(self, now_ns: int) -> list[Action]:
-        """Return the next copies to begin, up to `repairs` in flight: first to servers that lack a chunk, then others.
+        """Return the next copies to begin, within `repairs` slots: first to servers that lack a chunk, then others.
 
         Each scan of all chunks that has no findings left also takes its next step.
         """
         pending = self._pending
-        slots = self._settings.repairs
+        load_max = self._settings.repairs * SLOT_SIZE
         actions: list[Action] = []
         while pending.heals:
-            if len(pending.copying) >= slots:
+            if pending.load >= load_max:
                 return actions
             name, chunk = pending.next_heal()
             actions += self._begin_heal(name, chunk, now_ns)
@@ -195,7 +195,7 @@ class RepairPlanner:
             if not sweep.queue:
                 self._rebalancer.refresh(now_ns)
                 sweep.walk(self._namespace.inodes, self._servers, now_ns)
-            while sweep.queue and sweep.pause_ns <= now_ns and len(pending.copying) < slots:
+            while sweep.queue and sweep.pause_ns <= now_ns and pending.load < load_max:
                 actions += sweep.fix(sweep.queue.pop(), now_ns)
             if sweep.is_over and not sweep.queue:
                 sweep.is_over = False
@@ -217,22 +217,33 @@ class RepairPlanner:
         return self._rereplicator.copy(name, chunk, now_ns)
 
     # --- the results of copies and proposals
-    def on_copied(self, action: Copy, now_ns: int) -> list[Action]:
-        """Handle a confirmed copy: enter a new server in the namespace, or drop the copy if no file needs it now."""
+    def on_copied(self, copies: Sequence[Copy], now_ns: int) -> list[Action]:
+        """Handle confirmed copies, which all have the same server and the same reason."""
+        first = copies[0]
+        fields = {
+            "server": first.server,
+            "chunk": f"{first.chunk.chunk:016x}",
+            "count": len(copies),
+            "bytes": sum(copy.chunk.size for copy in copies),
+            "because": first.because,
+        }
+        actions = [action for copy in copies for action in self._enter_copy(copy)]
+        return [RepairEvent("info", "chunk_copied", fields), *actions, *self._advance(now_ns)]
+
+    def _enter_copy(self, action: Copy) -> list[Action]:
+        """Enter the new server of a confirmed copy in the namespace, or drop the copy if no file needs it now."""
         name = action.server
         number = action.chunk.chunk
-        fields = {"server": name, "chunk": f"{number:016x}", "bytes": action.chunk.size, "because": action.because}
-        actions: list[Action] = [RepairEvent("info", "chunk_copied", fields)]
         self._comparers[name].on_copied(number)
         chunk = self._namespace.inodes.find_chunk(number)
         if chunk is not None and name not in chunk.servers:
             servers = self._rereplicator.servers_with(chunk, name, action.instead, is_last=not action.sources)
-            if servers:  # the copy stays in flight, and so safe from drops, until `on_outcome`
-                return [*actions, relocation(chunk, servers)]
+            if servers:  # the copy stays in flight, and so safe from drops, until `on_outcomes`
+                return [relocation(chunk, servers)]
         self._pending.end_copy(name, number)
         if chunk is None or name not in chunk.servers:  # the file is gone, or the lost servers are back
-            actions += self._pending.drop(name, [number], "copy_not_needed")
-        return actions + self._advance(now_ns)
+            return self._pending.drop(name, [number], "copy_not_needed")
+        return []
 
     def on_copy_failed(self, action: Copy, error: Failure, now_ns: int) -> list[Action]:
         """Handle a failed copy: plan another try. If a heal has found its server full, copy to another server."""
@@ -251,18 +262,23 @@ class RepairPlanner:
                 actions += self._rereplicator.copy(other, chunk, now_ns, instead=name)
         return actions + self._advance(now_ns)
 
-    def on_outcome(self, action: ProposeChange, outcome: Outcome | Failure, now_ns: int) -> list[Action]:
-        """Handle the outcome of a proposed change. After a failure, a later survey or sweep finds the problem again."""
-        change = action.change
-        if isinstance(change, Relocate):
-            return self._on_relocate_outcome(change, outcome, now_ns)
-        if isinstance(change, Report) and isinstance(outcome, Denied):  # the server has the wrong folder
-            return self.on_refused(change.server, outcome.text, now_ns)
-        if isinstance(change, Report) and isinstance(outcome, Done):
-            self._rebalancer.balance.on_reported(change.server)
-        return []
+    def on_outcomes(self, outcomes: Iterable[tuple[ProposeChange, Outcome | Failure]], now_ns: int) -> list[Action]:
+        """Handle the outcomes of proposed changes. After a failure, a later survey or sweep finds the problem again."""
+        actions: list[Action] = []
+        has_relocated = False
+        self._rebalancer.refresh(now_ns)
+        for action, outcome in outcomes:
+            change = action.change
+            if isinstance(change, Relocate):
+                self._on_relocate_outcome(change, outcome, now_ns)
+                has_relocated = True
+            elif isinstance(change, Report) and isinstance(outcome, Denied):  # the server has the wrong folder
+                actions += self.on_refused(change.server, outcome.text, now_ns)
+            elif isinstance(change, Report) and isinstance(outcome, Done):
+                self._rebalancer.balance.on_reported(change.server)
+        return actions + self._advance(now_ns) if has_relocated else actions
 
-    def _on_relocate_outcome(self, change: Relocate, outcome: Outcome | Failure, now_ns: int) -> list[Action]:
+    def _on_relocate_outcome(self, change: Relocate, outcome: Outcome | Failure, now_ns: int) -> None:
         """Handle the outcome of recording a chunk's new servers: end its copies in flight, and plan further work."""
         number = chunk_id(change.inode, change.index)
         for name in change.servers:
@@ -274,8 +290,6 @@ class RepairPlanner:
             self._rebalancer.misplaced.again(now_ns)
         elif moved is not None:
             self._rebalancer.balance.on_relocated(moved.size, change.was, change.servers)
-            self._rebalancer.refresh(now_ns)
             for sweep in (self._rereplicator.sweep, self._rebalancer.misplaced):
                 if sweep.finds(moved):
                     sweep.queue.append(moved)
-        return self._advance(now_ns)

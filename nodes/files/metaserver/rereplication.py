@@ -35,7 +35,7 @@ class Rereplicator:
 
     def is_settled(self, chunk: Chunk, names: Sequence[str]) -> bool:
         """Return whether these servers are up and not known to lack the chunk, and the chunk is not being copied."""
-        if any(number == chunk.chunk for _, number in self._pending.copying):
+        if any((name, chunk.chunk) in self._pending.copying for name in self._servers.by_name):
             return False
         return all(self._servers.is_up(name) and not self._pending.is_awaited(name, chunk.chunk) for name in names)
 

@@ -353,3 +353,9 @@ def fs(running: Path) -> Iterator[Any]:
     yield found
     for item in found.ls("/", detail=False):
         found.rm(item, recursive=True)
+
+
+@pytest.fixture
+def unshared_slots(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the copy of a small chunk take a whole slot of the repair planner, as that of a large one does."""
+    monkeypatch.setattr("nodes.files.metaserver.pending.SMALL_PER_SLOT", 1)

@@ -7,7 +7,7 @@ from __future__ import annotations
 import pytest
 
 from nodes.files import operations as op
-from nodes.files.messages import NoRoom, chunk_id
+from nodes.files.messages import SMALL_SIZE_MAX, NoRoom, chunk_id
 from nodes.files.metaserver.actions import Copy, relocation
 from tests.nodes.files.depot import (
     A,
@@ -20,6 +20,7 @@ from tests.nodes.files.depot import (
 from zactor.errors import DiskFull
 
 
+@pytest.mark.usefixtures("unshared_slots")
 def test_heals_keep_to_the_slots_and_one_that_has_waited_is_checked_again(depot) -> None:
     chunks = [depot.put_on(A, B) for _ in range(8)]
     depot.damage(A, *chunks)
@@ -127,17 +128,18 @@ def test_a_confirmed_copy_is_entered_again_after_a_failure_and_not_for_a_removed
     chunk = depot.put_on(A, B)
     depot.lose(A)
     depot.tick(30)
-    _, entering = depot.keeper.on_copied(depot.todo.pop(), depot.now_ns)
+    _, entering = depot.keeper.on_copied([depot.todo.pop()], depot.now_ns)
     assert entering == relocation(chunk, (B, C))
 
     outcome = DiskFull("the log has no room")
     if meanwhile == "removed":
         outcome, _ = depot.change(entering.change, op.Remove("/1"))
-    depot.take(depot.keeper.on_outcome(entering, outcome, depot.now_ns))
+    depot.take(depot.keeper.on_outcomes([(entering, outcome)], depot.now_ns))
 
     assert depot.todo == ([] if meanwhile == "removed" else [Copy(C, chunk, (B,), "", "too_few_copies")])
 
 
+@pytest.mark.usefixtures("unshared_slots")
 def test_chunks_that_cannot_be_copied_are_counted_after_all_others_and_warned_of_once(depot) -> None:
     depot.put_on(A, B, size=10_000)
     for _ in range(6):
@@ -153,6 +155,15 @@ def test_chunks_that_cannot_be_copied_are_counted_after_all_others_and_warned_of
     depot.scans(15)
 
     assert (warned, len(depot.events("copies_missing")), len(depot.reasons())) == ([(1, [A])], 1, 5)
+
+
+@pytest.mark.parametrize(("size", "at_once"), [(1, 512), (SMALL_SIZE_MAX, 64), (SMALL_SIZE_MAX + 1, 4)])
+def test_small_chunks_share_a_slot_by_their_count_and_their_bytes(depot, size, at_once) -> None:
+    depot.damage(A, *[depot.put_on(A, B, size=size) for _ in range(at_once + 2)])
+    assert len(depot.copies()) == at_once
+
+    depot.do()
+    assert len(depot.copies()) == at_once
 
 
 def test_a_scan_does_not_warn_of_a_chunk_whose_copy_is_in_flight() -> None:

@@ -100,9 +100,9 @@ def test_files_that_are_removed_before_their_move_cost_nothing_of_the_rate() -> 
 def test_a_move_that_the_log_has_not_taken_does_not_count() -> None:
     depot = uneven(1 << 30)
     depot.tick(30)
-    _, entering = depot.keeper.on_copied(depot.todo.pop(), depot.now_ns)
+    _, entering = depot.keeper.on_copied([depot.todo.pop()], depot.now_ns)
 
-    depot.take(depot.keeper.on_outcome(entering, DiskFull("the log has no room"), depot.now_ns))
+    depot.take(depot.keeper.on_outcomes([(entering, DiskFull("the log has no room"))], depot.now_ns))
     depot.settle()
 
     assert [len(store.held) for store in depot.stores.values()] == [4, 4]
@@ -113,8 +113,8 @@ def test_moves_still_count_after_a_report_that_has_failed() -> None:
     depot.scans(30)
     for name in (A, B):
         report = ProposeChange(op.Report(name, 1, "", 0, 0, 0))
-        depot.take(depot.keeper.on_outcome(report, DiskFull("the log has no room"), depot.now_ns))
-        depot.take(depot.keeper.on_outcome(ProposeChange(op.Lost(name)), op.Done(), depot.now_ns))
+        depot.take(depot.keeper.on_outcomes([(report, DiskFull("the log has no room"))], depot.now_ns))
+        depot.take(depot.keeper.on_outcomes([(ProposeChange(op.Lost(name)), op.Done())], depot.now_ns))
 
     for _ in range(3):
         depot.scans(30)
@@ -122,6 +122,7 @@ def test_moves_still_count_after_a_report_that_has_failed() -> None:
     assert [len(store.held) for store in depot.stores.values()] == [4, 4]
 
 
+@pytest.mark.usefixtures("unshared_slots")
 def test_a_move_may_read_the_copy_that_it_replaces_and_skips_a_removed_file() -> None:
     depot = Depot(2, copies=1)
     chunks = [depot.put_on(A) for _ in range(5)]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from nodes.files.chunks import content_crc
-from nodes.files.messages import SMALL_SIZE_MAX, BadFrame, NoRoom, SourceChunk, StoreBatch, chunk_id
+from nodes.files.messages import SMALL_SIZE_MAX, BadFrame, CopyBatch, NoRoom, SourceChunk, StoreBatch, chunk_id
 from tests.nodes.files.servers import Stage, content_of
 from tests.nodes.files.test_server_crashes import all_is_whole, crashes_at_every_step
-from tests.nodes.files.watched import A, WatchedStage
+from tests.nodes.files.watched import A, B, WatchedStage
 from zactor.errors import Corrupt
 from zactor.world import Sync, Write
 
@@ -82,3 +82,16 @@ def test_a_batch_over_two_segments_is_whole_after_any_crash_if_it_was_answered(c
             stage.lose_power(A)
             stage.restart(A)
         assert read_back(stage, batch) == CONTENTS
+
+
+def test_a_copy_of_a_batch_keeps_and_lists_only_the_chunks_with_the_right_checksum() -> None:
+    stage = WatchedStage(2)
+    stage.ask(B, batch_of(b"a", b"b", b"c"))
+    wanted = batch_of(b"a", b"X", b"c", servers=(B,)).chunks
+
+    copied = stage.ask(A, CopyBatch(chunks=wanted))
+    stage.lose_power(A)
+    stage.restart(A)
+
+    assert list(copied) == sorted(each.chunk for each in stage.held(A)) == [wanted[0].chunk, wanted[2].chunk]
+    assert stage.ask(A, CopyBatch(chunks=wanted)) == copied
