@@ -60,19 +60,20 @@ def admitted(programs: Programs, public: str, rights: Rights) -> Programs:
     return {**programs, public: rights}
 
 
-def revoked(programs: Programs, name: str) -> Programs:
-    """Return a copy of `programs` in which the key `name` has no rights. Raises `UserError` if it is no valid key.
+def revoked(programs: Programs, name: str, *more: str) -> Programs:
+    """Return a copy of `programs` in which the named keys have no rights. Raises `UserError` if none is valid.
 
     Only the last `REVOKED_MAX` revoked keys are kept.
     """
     valid = {public: rights for public, rights in programs.items() if rights.granted}
-    found = next((public for public, rights in valid.items() if rights.name == name), None)
-    if found is None:
+    named = {name, *more}
+    found = [public for public, rights in valid.items() if rights.name in named]
+    if not found:
         names = [rights.name for rights in valid.values()]
         raise UserError(f"there is no key {name!r}.{did_you_mean(name, names)} There are: {', '.join(names) or 'none'}")
-    void = [*(public for public, rights in programs.items() if not rights.granted), found][-REVOKED_MAX:]
-    del valid[found]
-    return valid | {public: Rights(programs[public].name, ()) for public in void}
+    void = [*(public for public, rights in programs.items() if not rights.granted), *found][-REVOKED_MAX:]
+    kept = {public: rights for public, rights in valid.items() if rights.name not in named}
+    return kept | {public: Rights(programs[public].name, ()) for public in void}
 
 
 def addresses_of(topology: Topology, book: Book | None) -> tuple[str, ...]:

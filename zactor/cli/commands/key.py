@@ -254,10 +254,8 @@ def rotate(
             names = ", ".join(each.name for each in files)
             confirm(f"Revoke the key files {names}?", f"this revokes the key files {names}; accept that with --yes")
         home.curve(new_secret())  # first, so that a crash leaves the names and rights for the next call
-        for rights in files:
-            programs = client_keys.revoked(programs, rights.name)
         if files:
-            client_keys.write(home, programs)
+            client_keys.write(home, client_keys.revoked(programs, *(each.name for each in files)))
     typer.echo(f"{home.name}: has a new key" + ("; after `up`, make its key files again:" if files else ""))
     for rights in files:
         words = [rights.name, "--may", ",".join(rights.granted), *(f"--node={node}" for node in rights.nodes)]
