@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import sys
 
 from tests.growth.measuring import Costs, Row, counted, measure, timed
 from tests.growth.table import SCENES
@@ -19,7 +20,10 @@ def main() -> int:
     named = [scene for scene in SCENES if scene.name == arguments.words]
     code = 0
     for scene in named or [scene for scene in SCENES if arguments.words in scene.name]:
-        size = scene.size * arguments.times
+        if lacking := scene.lacks():
+            print(f"{scene.name} is skipped: {lacking}", file=sys.stderr)
+            continue
+        size = scene.size_at(arguments.times)
         if not arguments.json:
             print(f"{scene.name}: {size // 10:,}, {size:,} and {10 * size:,} {scene.things}", flush=True)
         measured = measure(scene, timed if arguments.cpu else counted, arguments.times)

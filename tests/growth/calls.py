@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from nodes.files import FilesClient
-from nodes.kv import KvClient, Lock
+from nodes.kv import KvClient, Lock, load
 from nodes.kv.operations import prefix_end
 from tests.growth.measuring import FLAT, LINEAR, Growth, Row, Scene
 from zactor import Actor, AsyncClient, Message, Ref, Stream, Topic, Workflow, on
@@ -225,6 +225,13 @@ async def wait_for_a_lock(kv: KvClient, world: World) -> None:
     await asyncio.gather(*(hold() for _ in range(world.size // 5)))
 
 
+async def ask_once_each(client: AsyncClient, size: int) -> None:
+    result = await load.run(client, [client.ref("kv")], load.LoadSettings(clients=size, seconds=1e-9))
+    assert sum(map(len, result.latencies_ns.values())) == size
+
+
+LOAD_ROWS = [by_client("kv load", LINEAR, ask_once_each)._replace(command="kv load")]
+
 STORE_ROWS = [
     of_store("put", LINEAR, lambda kv, world: each(kv.put(key, b"value") for key in keys(world))),
     of_store("get", LINEAR, lambda kv, world: each(kv.get(key) for key in keys(world))),
@@ -366,6 +373,7 @@ SCENES = (
     scene("balancer", 20, "workers", add_pool, POOL_ROWS),
     scene("store on Raft", 50, "keys, watches or leases", partial(add_store, "raft.peer"), STORE_ROWS),
     scene("store on Paxos", 50, "keys, watches or leases", partial(add_store, "paxos.peer"), STORE_ROWS),
+    scene("load of a store", 20, "clients", partial(add_store, "raft.peer"), LOAD_ROWS),
     scene("files", 30, "files in one folder", add_files, FILES_ROWS),
     scene("durable", 30, "entities, runs or steps", add_durable, DURABLE_ROWS),
 )

@@ -1,5 +1,6 @@
 """The kinds of the live scenes. Only their topologies import this file."""
 
+from nodes.kv.store import Store
 from zactor import Actor, Keyed, Message, Ref, Workflow, method, on
 from zactor.judges import Workload
 
@@ -108,3 +109,16 @@ class Filler(Actor):
             answers.append(self.ask(self.job[f"done-{key}"], Work(), 50))
         for answer in answers:
             await answer
+
+
+class Spoiler(Actor):
+    @method
+    def spoil(self) -> None:
+        """Make the store in this process write a wrong value at its next put."""
+        write = Store._write
+
+        def write_wrongly(store: Store, key: bytes, _value: bytes, *rest: object) -> None:
+            Store._write = write
+            write(store, key, b"wrong", *rest)
+
+        Store._write = write_wrongly

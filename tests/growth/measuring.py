@@ -18,6 +18,7 @@ LINEAR: Growth = "linear"
 
 Work = Callable[[Any], object]
 Cost = dict[str, float]
+Meter = Callable[[Callable[[], object]], Cost]
 
 NOISE = {"steps": 2_000, "bytes": 100_000, "cpu_s": 0.05}
 """The difference of two costs that means nothing, by their unit."""
@@ -40,6 +41,8 @@ class Row(NamedTuple):
     """The command line without `zactor`, if the work is a command."""
     has_flat_memory: bool = False
     """Whether the memory of a linear row is flat."""
+    apart: Callable[[Any, Meter], Cost] | None = None
+    """Measures a command in another process, in the place of `work`."""
 
 
 class Scene(NamedTuple):
@@ -50,6 +53,14 @@ class Scene(NamedTuple):
     things: str
     open: Callable[[int], AbstractContextManager[Any]]
     rows: Sequence[Row]
+    lacks: Callable[[], str] = lambda: ""
+    """Says what this computer lacks for the scene, if anything."""
+    times_max: int = sys.maxsize
+    """The size is multiplied by no more than this, since the things have a limit, or need processes."""
+
+    def size_at(self, times: int) -> int:
+        """Return the size, multiplied by `times` as far as the scene allows."""
+        return self.size * min(times, self.times_max)
 
 
 class Costs(NamedTuple):
@@ -111,18 +122,18 @@ def timed(work: Callable[[], object]) -> Cost:
     return {"cpu_s": time.process_time() - before}
 
 
-def measure(scene: Scene, meter: Callable[[Callable[[], object]], Cost], times: int = 1) -> list[Costs]:
+def measure(scene: Scene, meter: Meter, times: int = 1) -> list[Costs]:
     """Return the costs of each row of a scene, whose size is multiplied by `times`."""
 
-    def costs_at(size: int, meter: Callable[[Callable[[], object]], Cost]) -> list[Cost]:
+    def costs_at(size: int, meter: Meter) -> list[Cost]:
         costs = []
         with scene.open(size) as world:
             for row in scene.rows:
                 row.before(world)
-                costs.append(meter(lambda row=row: row.work(world)))
+                costs.append(row.apart(world, meter) if row.apart else meter(lambda row=row: row.work(world)))
         return costs
 
-    size = scene.size * times
+    size = scene.size_at(times)
     costs_at(size // 10, timed)  # so that no size pays for imports and caches
     costs = list(map(Costs, *(costs_at(each, meter) for each in (size // 10, size, 10 * size))))
     if any(map(Costs.excesses, costs, scene.rows)):

@@ -23,6 +23,9 @@ IN_THE_GATE = {"judge register", "judge queue", "replay", "store on Raft", "comm
     ],
 )
 def test_each_row_holds_at_ten_times_its_size(scene: Scene) -> None:
+    if lacking := scene.lacks():
+        pytest.skip(lacking)
+
     measured = zip(scene.rows, measure(scene, counted), strict=True)
 
     assert {row.name: costs.excesses(row) for row, costs in measured if costs.excesses(row)} == {}

@@ -11,7 +11,7 @@ import pytest
 
 from tests.growth import histories
 from tests.growth.measuring import FLAT, LINEAR, Growth, Row, Scene, counted, measure
-from tests.growth.table import NOT_MEASURED, SCENES, WITHOUT_SIZE
+from tests.growth.table import SCENES, WITHOUT_SIZE
 from zactor.judges.judge import MODEL_NAMES, NAMES
 
 SURFACE = Path(__file__).parents[1] / "cli/surface.txt"
@@ -27,7 +27,7 @@ def test_each_command_has_a_row_or_a_reason() -> None:
     lines = [row.command for scene in SCENES for row in scene.rows if row.command]
     measured = {max((name for name in names if f"{line} ".startswith(f"{name} ")), key=len) for line in lines}
 
-    assert sorted([*measured, *WITHOUT_SIZE, *NOT_MEASURED]) == sorted(names - groups)
+    assert sorted([*measured, *WITHOUT_SIZE]) == sorted(names - groups)
 
 
 def test_each_model_and_each_level_has_a_row() -> None:

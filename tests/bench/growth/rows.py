@@ -50,7 +50,7 @@ def _rows_of(scene: Scene, times: int) -> list[Row]:
         async def usual() -> float:
             return measured[index].usual["cpu_s"]
 
-        case = f"{scene.name}, {10 * times * scene.size:,}: {row.name} ({row.growth})"
+        case = f"{scene.name}, {10 * scene.size_at(times):,}: {row.name} ({row.growth})"
         return Row(case, "s", tenfold, once=True, variant=Peer("a tenth of the size", usual))
 
     return [row_of(index) for index in range(len(scene.rows))]
@@ -58,7 +58,8 @@ def _rows_of(scene: Scene, times: int) -> list[Row]:
 
 @asynccontextmanager
 async def _open(wanted: Scale) -> AsyncIterator[list[Row]]:
-    yield [row for scene in SCENES for row in _rows_of(scene, 1 if wanted.quick else TIMES)]
+    scenes = [scene for scene in SCENES if not scene.lacks()]
+    yield [row for scene in scenes for row in _rows_of(scene, 1 if wanted.quick else TIMES)]
 
 
 BENCH = Bench(_open, rounds=1, rounds_quick=1)
