@@ -541,7 +541,7 @@ class SessionClient:
                     change.cancel()  # the change was surely not made, so it may go into a new session
                 except RETRIED as error:
                     if budget is None:
-                        self._route.note_wait(began_ns, self._door.now_ns())
+                        self._route.note_vain_wait(began_ns, self._door.now_ns())
                     budget = yield from submit.retry(attempt, error, self._leader_search, budget).__await__()
                 except (TooLarge, Refused) as error:
                     submit.check_not_made(error)
@@ -565,13 +565,13 @@ class SessionClient:
             answer = yield from first.__await__()
         except (OtherGroup, *RETRIED) as error:
             is_outdated = not isinstance(error, OtherGroup) and self._route.has_recovered_since(recoveries)
+            self._route.note_vain_wait(began_ns, self._door.now_ns())
         else:
             if self.origin is None:
                 self.origin = query.origin
-            return answer
-        finally:
-            if query.level == "linearizable":  # a follower that hangs says nothing about the leader's pace
+            if query.level == "linearizable":  # a follower says nothing about the leader's pace
                 self._route.note_wait(began_ns, self._door.now_ns())
+            return answer
         # With `first`, `ask` awaits the failed attempt again, and learns where to go.
         insisting = self._ask_group(query) if is_outdated else self._ask_group(query, target, first)
         return (yield from insisting.__await__())  # type: ignore[no-any-return]

@@ -48,6 +48,7 @@ class Route:
     _hangs = False  # the suspect's attempt has timed out
     _slow_ns = 0  # the longest recent wait for a first attempt
     _slow_until_ns = 0
+    _vain_wait = (0, 0)
 
     recoveries = 0
     """The number of requests that were answered after a failed attempt."""
@@ -96,13 +97,17 @@ class Route:
         return max(measured_s, Backoff(FIRST_ATTEMPT_S, ATTEMPT_S).at(number))
 
     def note_wait(self, began_ns: int, now_ns: int) -> None:
-        """Note how long a first attempt was awaited, whatever its end. A timeout so doubles the next first timeout."""
+        """Note how long the answer to a first attempt was awaited."""
         waited_ns = now_ns - began_ns
         if waited_ns > self._slow_ns or now_ns > self._slow_until_ns:
             self._slow_ns = waited_ns
             self.first_attempt_s = self.attempt_s(0)
         if 2 * waited_ns >= self._slow_ns:
             self._slow_until_ns = now_ns + REMEMBERED_NS
+
+    def note_vain_wait(self, began_ns: int, now_ns: int) -> None:
+        """Note a first attempt without an answer. It counts only if the leader turns out to be slow, and not dead."""
+        self._vain_wait = began_ns, now_ns
 
     def any(self) -> Ref[Any]:
         """Return the replicas in turn, for requests that need no leader."""
@@ -165,6 +170,8 @@ class Route:
             if self._named % SUSPECTED_TIMES:
                 self.current = self._next(target)
                 return False
+        elif leader == self._suspected:  # the others hear from it, so its timeout doubles the next first timeout
+            self.note_wait(*self._vain_wait)
         self._suspected = None
         self._is_named = True
         self.current = leader

@@ -331,8 +331,8 @@ MUTANTS = (
     Mutant(
         "a question that is asked again does not say what its client has seen",
         CLIENT,
-        "return self._ask_group(query, target, first)",
-        "return self._ask_group(replace(query, at_least=0), target, first)",
+        "else self._ask_group(query, target, first)",
+        "else self._ask_group(replace(query, at_least=0), target, first)",
     ),
     Mutant(
         "a read of the session that waits is answered one command too early",
