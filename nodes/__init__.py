@@ -1,11 +1,11 @@
-"""The kinds that ship with zactor, a folder each. `zactor.plugins.registry` finds them.
+"""The kinds that ship with zactor, a folder each. `zactor.topology.plugins.registry` finds them.
 
-Others have packages of this name, too: see `zactor.plugins.shipped`.
+Others have packages of this name, too: see `zactor.topology.plugins.shipped`.
 """
 
 from typing import TYPE_CHECKING
 
-from zactor.plugins import shipped as _shipped
+from zactor.topology.plugins import shipped as _shipped
 
 if not TYPE_CHECKING:
     __getattr__ = _shipped.attribute

@@ -28,9 +28,9 @@ from tests.support import core_alone, invariants, shares, systems, user_modules
 from tests.support.choosing import COSTLY, KUBERNETES, QUICK, UNPINNED, Part, gate_among, read_part, set_of
 from tests.support.costs import Costs
 from zactor.live.process import COLLECT_AFTER, calm_collector
-from zactor.sim import shared_variables
+from zactor.sim.guards import shared_variables
 from zactor.system.support import IS_LINUX
-from zactor.values import error_texts, masking
+from zactor.values.secrets import error_texts, masking
 
 gc.set_threshold(COLLECT_AFTER, 20, 100)  # already while tests are imported: see `pytest_collection_finish`
 

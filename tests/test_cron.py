@@ -12,7 +12,7 @@ from croniter import croniter
 
 from tests.support.core_alone import HAS_PLATFORM, KEYED
 from zactor import Actor, ActorFailed, Cron, Message, on
-from zactor.jobs.cron import SECOND_NS, check_due_field, last_time_ns, next_time_ns
+from zactor.cron import SECOND_NS, check_due_field, last_time_ns, next_time_ns
 
 if HAS_PLATFORM:
     from zactor.stateful.entities.entity import EntityTimers

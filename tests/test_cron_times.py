@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from zactor.jobs.cron import SECOND_NS, Cron, corrected_ns, last_time_ns, next_time_ns
+from zactor.cron import SECOND_NS, Cron, corrected_ns, last_time_ns, next_time_ns
 
 HOUR_NS = 3600 * SECOND_NS
 MIDNIGHT_NS = int(datetime(2026, 1, 5, tzinfo=UTC).timestamp()) * SECOND_NS

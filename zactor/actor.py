@@ -29,6 +29,7 @@ from zactor.classes.reading import ClassReader
 from zactor.clocks.hlc import WALL_MASK
 from zactor.context import ClusterClock, Later, OwnLog, Udp, ZeroMQPort
 from zactor.context import Log as Log
+from zactor.cron import Cron, check_due_field
 from zactor.declarations import COMMON_NAMES as COMMON_NAMES
 from zactor.declarations import HOST_ZONE as HOST_ZONE
 from zactor.declarations import ActorLink as ActorLink
@@ -40,15 +41,14 @@ from zactor.declarations import Zone as Zone
 from zactor.declarations import assemble as assemble
 from zactor.declarations import describe as describe
 from zactor.declarations import link as link
-from zactor.introspection.discarded import warn_if_discarded
-from zactor.jobs.cron import Cron, check_due_field
 from zactor.message import Message, Opaque, Ref, Sendable, Stream
 from zactor.storage.disk import Disk
 from zactor.supervision import Supervision
+from zactor.system.introspection.discarded import warn_if_discarded
+from zactor.telemetry.current import outgoing
 from zactor.topics import Topic
-from zactor.tracing.current import outgoing
 from zactor.units import LONG_S, TimeSpan, to_ns
-from zactor.values.class_options import check_flag
+from zactor.values.types.class_options import check_flag
 
 A = TypeVar("A")
 T = TypeVar("T")

@@ -14,7 +14,7 @@ from zactor.clocks.steps import Step
 from zactor.errors import Failure, ReplyDropped
 from zactor.storage.disk import Disk as Disk
 from zactor.units import TimeSpan, to_ns
-from zactor.values.event_names import renamed
+from zactor.values.texts.event_names import renamed
 from zactor.world import Hear, Listen, ListenAs, ListenToAll, ListenWithKeys, Say
 
 if TYPE_CHECKING:

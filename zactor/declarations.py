@@ -23,9 +23,9 @@ from zactor.classes.methods import OWN_MODULES
 from zactor.message import BUILT_IN, Keyed, Message, Ref, check_sendable
 from zactor.table import Table
 from zactor.topics import Topic
-from zactor.values.copying import copied
-from zactor.values.durations import has_durations, with_durations
-from zactor.values.hints import attribute_hints, signature_of, written_annotations
+from zactor.values.input.durations import has_durations, with_durations
+from zactor.values.types.hints import attribute_hints, signature_of, written_annotations
+from zactor.values.wire.copying import copied
 
 if typing.TYPE_CHECKING:
     from zactor.actor import Actor

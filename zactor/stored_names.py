@@ -1,4 +1,8 @@
-"""The table of the names under which zactor's own classes and functions are stored.
+"""The names under which zactor's own classes and functions are stored, wherever their modules lie today.
+
+State, histories, shapes, exceptions, recordings and messages name a class by a module and a qualified name, and the
+idempotency key of a step depends on the module of its function. These names must never change. So each writer asks
+`stored_name`, and each reader asks `present_name`. Both follow the table `PLACES`.
 
 A key of the table has two prefixes: the stored one, and the present one. Its text lists what follows both prefixes:
 modules of a package, or classes of a module. `STORED=PRESENT` differs in that last part, too. The row of a class comes
@@ -8,6 +12,11 @@ When you move or rename a module or a class, change only the present side of its
 class that can be stored gets a row. `tests/compatibility/test_stored_names.py` fails if you forget either.
 """
 
+import functools
+import importlib.util
+
+_SHIPPED_FOLDER = __file__.rsplit("/", 2)[0] + "/nodes/"
+
 PLACES = {
     ("nodes.balancer", "nodes.balancer"): (
         "actor backlog decisions demo_worker dialects drains external gateway isolation linked load messages"
@@ -15,10 +24,10 @@ PLACES = {
     ),
     ("nodes.balancer.policies", "nodes.balancer.policies"): "consistent_hashing policy",
     ("nodes.entities", "nodes.entities"): (
-        "blocks candidacy census committing condition copy copyfolder damage exchange fetching founder founding"
-        " giving heartbeats invariants leader_store merging offline patches pilot placement placement_file purges"
-        " reclaiming records recovery repair replica reports residue resizing reviews roster scrubbing sleeping"
-        " steering storage table verdicts"
+        "blocks candidacy census committing condition copy copyfolder damage exchange fetching founder founding giving"
+        " heartbeats invariants leader_store merging offline patches pilot placement placement_file purges reclaiming"
+        " records recovery repair replica reports residue resizing reviews roster scrubbing sleeping steering storage"
+        " table verdicts"
     ),
     ("nodes.entities.limit", "nodes.entities.limit"): "actor",
     ("nodes.files", "nodes.files"): "chunks cli cli_output invariants messages operations workload",
@@ -31,9 +40,8 @@ PLACES = {
         " trial_model upload"
     ),
     ("nodes.files.metaserver", "nodes.files.metaserver"): (
-        "actions actor comparing composing folder_snapshots health inodes join_choice known_servers leadership"
-        " merging migrate open_files placement ranges reclaiming servers snapshots stored_files superblock sweeps"
-        " tables tree"
+        "actions actor comparing composing folder_snapshots health inodes join_choice known_servers leadership merging"
+        " migrate open_files placement ranges reclaiming servers snapshots stored_files superblock sweeps tables tree"
     ),
     ("nodes.files.mount", "nodes.files.mount"): (
         "answers binding cut_writes filesystem local_file mount_point names protocol reading remote reservations"
@@ -62,12 +70,14 @@ PLACES = {
     ),
     ("zactor", "zactor"): "actor backoff context declarations errors message supervision table topics units world",
     ("zactor.account", "zactor.account"): "expectations troubles witness",
-    ("zactor.asyncio_actor", "zactor.asyncio_actor"): "actor network packets ports socket_loop streams",
+    ("zactor.asyncio_actor", "zactor.sim.asyncio_actor"): "actor network packets ports socket_loop streams",
     ("zactor.classes", "zactor.classes"): "constructors handlers method_messages",
     ("zactor.cli", "zactor.cli"): (
-        "api asking client common exportfiles flags invocation log_listing markdown node_reports prometheus"
-        " replay_changes replaying selection system_copies takeover time_limit typer_internals why_facts"
+        "api asking client common exportfiles node_reports prometheus replaying system_copies takeover time_limit"
+        " why_facts"
     ),
+    ("zactor.cli", "zactor.cli.arguments"): "flags invocation selection typer_internals",
+    ("zactor.cli", "zactor.cli.output"): "log_listing markdown replay_changes",
     ("zactor.cli.backups", "zactor.cli.backups"): "saving",
     ("zactor.cli.campaigns", "zactor.cli.campaigns"): "changes seeds",
     ("zactor.cli.commands", "zactor.cli.commands"): "completion doctor key runs top topology why",
@@ -86,13 +96,17 @@ PLACES = {
         " unpacking"
     ),
     ("zactor.clocks", "zactor.clocks"): "bounds clock kalman leaps paths status steps",
-    ("zactor.contracts", "zactor.contracts"): "inputs model",
-    ("zactor.debug", "zactor.debug"): (
-        "changes clocks commands coverage crashes dead_letters diagram_steps diff envelopes join log_fields messages"
-        " outcome packet_texts process_ends requests run run_message runlog sightings sim_info snapshot_texts"
-        " snapshots spans surroundings verdicts watch whatif"
+    ("zactor.contracts", "zactor.kernel.contracts"): "inputs model",
+    ("zactor.debug", "zactor.debug.changes"): "changes snapshot_texts snapshots",
+    ("zactor.debug", "zactor.debug.runs"): (
+        "clocks coverage dead_letters diff join messages process_ends requests run run_message sightings sim_info"
+        " spans verdicts"
     ),
-    ("zactor.debug.capture", "zactor.debug.capture"): "listeners records",
+    ("zactor.debug", "zactor.debug.display"): "commands diagram_steps envelopes packet_texts",
+    ("zactor.debug", "zactor.debug"): "crashes",
+    ("zactor.debug", "zactor.debug.replays"): "log_fields outcome surroundings watch whatif",
+    ("zactor.debug", "zactor.logs.reading"): "runlog",
+    ("zactor.debug.capture", "zactor.logs.capture"): "listeners records",
     ("zactor.debug.diagnosis", "zactor.debug.diagnosis"): "causes facts findings history",
     ("zactor.debug.profile", "zactor.debug.profile"): "gathering model resources",
     ("zactor.debug.request", "zactor.debug.request"): "arrival delays model processes summary turns",
@@ -116,9 +130,9 @@ PLACES = {
     ("zactor.entities", "zactor.stateful.erasing"): "erased_steps=steps erasures purge_messages=messages",
     ("zactor.entities", "zactor.stateful.feeds"): "feeds=shard_feeds",
     ("zactor.entities", "zactor.stateful.sql"): "scanning=shard_pages",
-    ("zactor.home", "zactor.home"): "client_keys folders keyfile",
-    ("zactor.introspection", "zactor.introspection"): "bytecode source_uses",
-    ("zactor.jobs", "zactor.jobs"): "cron",
+    ("zactor.home", "zactor.live.home"): "client_keys folders keyfile",
+    ("zactor.introspection", "zactor.system.introspection"): "bytecode source_uses",
+    ("zactor.jobs", "zactor"): "cron",
     ("zactor.jobs", "zactor.stateful.limits"): "limit=link",
     ("zactor.judges", "zactor.judges"): (
         "counterexample history linearizability models remarks roles search subjects verdict workload"
@@ -136,38 +150,44 @@ PLACES = {
     ("zactor.kernel.streaming", "zactor.kernel.streaming"): "stream_parts",
     ("zactor.kernel.topics", "zactor.kernel.topics"): "missed publishing subscribing",
     ("zactor.kubernetes", "zactor.kubernetes"): "inside kubectl launcher layout manifests",
-    ("zactor.launchers", "zactor.launchers"): (
-        "changes changing control forkserver launch local process_state processes resizer stops"
-    ),
+    ("zactor.launchers", "zactor.deploys.rollout"): "changes changing resizer",
+    ("zactor.launchers", "zactor.launchers"): "control forkserver launch local process_state processes stops",
     ("zactor.launchers.backup", "zactor.launchers.backup"): "archive forms hold schedule transfer",
-    ("zactor.launchers.releases", "zactor.launchers.releases"): "gathering running store",
+    ("zactor.launchers.releases", "zactor.deploys.releases"): "gathering running store",
     ("zactor.launchers.remote", "zactor.launchers.remote"): "engine fetch paths protocol shipping sources ssh stream",
     ("zactor.launchers.state", "zactor.launchers.state"): "custodian files memory plan",
     ("zactor.launchers.terminal", "zactor.launchers.terminal"): "writer",
-    ("zactor.live", "zactor.live"): (
-        "assignment book cow_snapshot datagrams faults listeners port_connections port_frames port_readers prepared"
-        " speakers stalls stamps telemetry vitals watchdog"
-    ),
+    ("zactor.live", "zactor.live"): "assignment book faults prepared",
+    ("zactor.live", "zactor.live.state"): "cow_snapshot stamps",
+    ("zactor.live", "zactor.live.ports"): "datagrams listeners port_connections port_frames port_readers",
+    ("zactor.live", "zactor.live.output"): "speakers telemetry",
+    ("zactor.live", "zactor.live.monitoring"): "stalls vitals watchdog",
     ("zactor.live.net", "zactor.live.net"): "curve ipc tcp_monitor zmtp",
-    ("zactor.machines", "zactor.machines"): "adapter definitions machine snapshots",
-    ("zactor.plugins", "zactor.plugins"): "apart clashes import_path import_scan kept_code libraries registry",
+    ("zactor.machines", "zactor.replication.machines"): "adapter definitions machine snapshots",
+    ("zactor.plugins", "zactor.topology.plugins"): "apart clashes import_path import_scan libraries registry",
+    ("zactor.plugins", "zactor.deploys.code"): "kept_code",
     ("zactor.recording", "zactor.recording"): (
         "boundlogs entities extract fields file handlers machines objects scan search values vitals"
     ),
-    ("zactor.replication", "zactor.replication"): (
-        "batches bootstrap client comparing coretimer doubts driver election_log fingerprints followed health"
-        " identity inflight laggards lending lineage lineage_guard log_comparison log_pages logfiles machine_guard"
-        " member membership messages peering reads regrouping replica resizing restarting restoring results saving"
-        " session_records sessions snapshot_transfer snapshots statemachine"
+    ("zactor.replication", "zactor.replication.requests"): "batches reads replica session_records sessions",
+    ("zactor.replication", "zactor.replication.members"): (
+        "bootstrap doubts followed identity lineage lineage_guard membership regrouping resizing restarting"
+    ),
+    ("zactor.replication", "zactor.replication.clients"): "client",
+    ("zactor.replication", "zactor.replication.guards"): "comparing fingerprints lending machine_guard results",
+    ("zactor.replication", "zactor.replication.consensus"): "coretimer election_log health inflight laggards peering",
+    ("zactor.replication", "zactor.replication"): "driver member messages statemachine",
+    ("zactor.replication", "zactor.replication.log"): (
+        "log_comparison log_pages logfiles restoring saving snapshot_transfer snapshots"
     ),
     ("zactor.sansio", "zactor.sansio"): "effects shell",
     ("zactor.servers", "zactor.servers"): "replies stateful_routes",
     ("zactor.servers.http", "zactor.servers.http"): "connection readers rules server",
-    ("zactor.sim", "zactor.sim"): (
-        "bundle damage disk effects escapes failure holding launcher network operator paths procedures programs"
-        " runner shared_variables shrink stand_ins stored_functions swarm tally targets timelines virtual"
-        " waiting_steps world"
-    ),
+    ("zactor.sim", "zactor.sim.results"): "bundle failure shrink tally",
+    ("zactor.sim", "zactor.sim.faults"): "damage operator procedures swarm targets timelines",
+    ("zactor.sim", "zactor.sim"): "disk holding launcher network paths runner virtual world",
+    ("zactor.sim", "zactor.sim.guards"): "effects escapes programs shared_variables stored_functions",
+    ("zactor.sim", "zactor.sim.calls"): "stand_ins waiting_steps",
     ("zactor.sim.faultless", "zactor.sim.faultless"): "course outcomes rest",
     ("zactor.sim.light", "zactor.sim.light"): "world",
     ("zactor.sim.search", "zactor.sim.search"): "adversary holds seed short_runs storm tactics weather",
@@ -190,17 +210,20 @@ PLACES = {
     ("zactor.testing", "zactor.testing"): (
         "faults held invariants probe s3 stage stateful_nodes story timers trials unasked unexplained"
     ),
-    ("zactor.topology", "zactor.plugins"): "settings",
+    ("zactor.topology", "zactor.topology.plugins"): "settings",
     ("zactor.topology", "zactor.topology"): (
         "blanking build diagnostics environment facts graph loading model placement read resizes sharding source trials"
     ),
-    ("zactor.tracing", "zactor.tracing"): "current",
+    ("zactor.tracing", "zactor.telemetry"): "current",
     ("zactor.trials", "zactor.trials"): "causes chaos coverage recorded_sim story",
-    ("zactor.upgrades", "zactor.upgrades"): "code_check deploy_steps machine_check new_code state_checks",
-    ("zactor.values", "zactor.values"): (
-        "array_pieces changes classes converting event_names fields members models plain renames secret sent_changes"
-        " shapes stored type_descriptions"
-    ),
+    ("zactor.upgrades", "zactor.deploys.checks"): "code_check deploy_steps machine_check new_code state_checks",
+    ("zactor.values", "zactor.values.arrays"): "array_pieces",
+    ("zactor.values", "zactor.values.storing"): "changes members renames sent_changes stored",
+    ("zactor.values", "zactor.values.types"): "classes fields models shapes type_descriptions",
+    ("zactor.values", "zactor.values.input"): "converting",
+    ("zactor.values", "zactor.values.texts"): "event_names",
+    ("zactor.values", "zactor.values.wire"): "plain",
+    ("zactor.values", "zactor.values.secrets"): "secret",
     ("zactor.view", "zactor.view"): "pages",
     ("zactor.workflows", "zactor.stateful.feeds"): "run_feed",
     ("zactor.workflows", "zactor.stateful.introspection"): "signals user_code",
@@ -213,8 +236,8 @@ PLACES = {
     ("zactor.workflows.agents", "zactor.stateful.workflows.agents"): (
         "approved capability defaults messages options replay_checks running shown steps waiting"
     ),
-    ("zactor.workflows.loop", "zactor.introspection"): "frames",
-    ("zactor.workflows.loop", "zactor.loop"): "driven set_order tasks",
+    ("zactor.workflows.loop", "zactor.system.introspection"): "frames",
+    ("zactor.workflows.loop", "zactor.sansio.loop"): "driven set_order tasks",
     ("zactor.workflows.loop", "zactor.stateful.workflows"): "backports",
 }
 """The name that is written, and where the module or the class is today."""
@@ -492,3 +515,57 @@ ALIASES = {
     ("zactor.workflows.run_values", "zactor.stateful.workflows.value_migration"): "RunTables",
 }
 """The names that are only read, each with the name that is written for the same thing. A move changes nothing here."""
+
+
+def _paths(table: dict[tuple[str, str], str]) -> dict[str, str]:
+    """Return the rows of a table as pairs of dotted paths."""
+    paths = {}
+    for (left, right), names in table.items():
+        for each in names.split():
+            name, _, other = each.partition("=")
+            paths[f"{left}.{name}"] = f"{right}.{other or name}"
+    return paths
+
+
+PRESENT_PATHS = _paths(PLACES)
+STORED_PATHS = {present: stored for stored, present in PRESENT_PATHS.items()}
+WRITTEN_PATHS = _paths(ALIASES)
+
+
+@functools.lru_cache(maxsize=4096)
+def stored_name(module: str, name: str) -> tuple[str, str]:
+    """Return the module and the qualified name to write for a class or a function. Those of users stay as they are."""
+    return _translated(STORED_PATHS, module, name)
+
+
+def stored_name_of(kind: type) -> tuple[str, str]:
+    """Return the module and the qualified name to write for a class."""
+    return stored_name(kind.__module__, kind.__qualname__)
+
+
+def stored_path_of(kind: type) -> str:
+    """Return the stored name of a class as one text, such as `shop:Order`."""
+    return ":".join(stored_name(kind.__module__, kind.__qualname__))
+
+
+@functools.lru_cache(maxsize=4096)
+def present_name(module: str, name: str) -> tuple[str, str]:
+    """Return the module and the qualified name that a stored class or function has today."""
+    return _translated(PRESENT_PATHS, *_translated(WRITTEN_PATHS, module, name))
+
+
+def _translated(paths: dict[str, str], module: str, name: str) -> tuple[str, str]:
+    outer, dot, inner = name.partition(".")
+    if path := paths.get(f"{module}.{outer}"):
+        other_module, _, outer = path.rpartition(".")
+    else:
+        other_module = paths.get(module, module)
+    other = other_module, f"{outer}{dot}{inner}"
+    return (module, name) if other == (module, name) or _is_of_user(module) else other
+
+
+def _is_of_user(module: str) -> bool:
+    """Return whether a module lies in a user's own package, such as `nodes.files`, which hides that of zactor."""
+    top, _, rest = module.partition(".")
+    spec = importlib.util.find_spec(f"nodes.{rest.partition('.')[0]}") if top == "nodes" else None
+    return spec is not None and not (spec.origin or "").startswith(_SHIPPED_FOLDER)

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMappin
 from typing import Any, TypeAlias, TypeVar
 
 from zactor.errors import TooLarge
-from zactor.values.codec import PLAIN, encoded
-from zactor.values.notes import own_size
-from zactor.values.stored import dumps, loads
+from zactor.values.storing.stored import dumps, loads
+from zactor.values.wire.codec import PLAIN, encoded
+from zactor.values.wire.notes import own_size
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -25,7 +25,7 @@ ROW_SIZE_MAX = 1 << 20
 """The most bytes of an encoded key with its value. Each change writes the whole row."""
 
 NOTED_SIZE_MAX = 4 * ROW_SIZE_MAX
-"""The same with the notes that the limit does not count (`zactor.values.notes`). Such a row still fits a message."""
+"""The same with the notes that the limit does not count (`zactor.values.wire.notes`). Such a row fits a message."""
 
 Row: TypeAlias = tuple[int, bytes, bytes]
 """A number that gives the order of insertion, the encoded key, and the encoded value.

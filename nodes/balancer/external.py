@@ -23,8 +23,8 @@ import msgspec
 from zactor.context import Later
 from zactor.errors import ActorFailed
 from zactor.message import Message, Opaque
-from zactor.values.nested_arrays import inlined
-from zactor.values.notes import without_notes
+from zactor.values.arrays.nested_arrays import inlined
+from zactor.values.wire.notes import without_notes
 
 from .core import Balancer
 from .dialects import BARE, ERROR, MMI, REFUSALS, REQ, Address, Frames, WorkerCommand, WorkerDialect, learn, split

@@ -30,8 +30,8 @@ from zactor.kernel.queries.capacity import Capacity, EndIfStuck, GetCapacity
 from zactor.message import BUILT_IN, UNDECODABLE, Message, Opaque, Ref, decoder
 from zactor.supervision import is_given_up
 from zactor.units import format_duration
-from zactor.values.routing_keys import bare_key
-from zactor.values.unordered import ANY, UnorderedPath, sorted_within
+from zactor.values.wire.routing_keys import bare_key
+from zactor.values.wire.unordered import ANY, UnorderedPath, sorted_within
 
 from .core import Balancer, Places
 from .dialects import Frames

@@ -11,7 +11,7 @@ from zactor.actor import NodeConfig
 from zactor.errors import UserError
 from zactor.message import Opaque
 from zactor.units import Unit, is_loopback, parse_address
-from zactor.values.text import did_you_mean
+from zactor.values.texts.text import did_you_mean
 
 from .dialects import MMI
 from .policies import BY_NAME, WEIGHTED

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from nodes.raft.actions import RaftActions
 from nodes.raft.core import Raft, RaftReady
-from zactor.replication.coretimer import CoreTimer
+from zactor.replication.consensus.coretimer import CoreTimer
 from zactor.replication.member import Member
 from zactor.stateful.entities.store import RowChanges, ShardStore, wake
 from zactor.world import QuickDisk

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 from nodes.raft.core import Raft
 from nodes.raft.messages import EntryType
-from zactor.replication.diskpace import DiskTrouble
+from zactor.replication.log.diskpace import DiskTrouble
+from zactor.replication.log.snapshots import JOURNAL
 from zactor.replication.member import Member
-from zactor.replication.snapshots import JOURNAL
 from zactor.storage.length import EndDoubt
 from zactor.units import format_size
 

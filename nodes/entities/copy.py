@@ -39,10 +39,10 @@ from nodes.raft.storage import RaftDiskState
 from zactor.actor import on
 from zactor.errors import DiskFull, Refused
 from zactor.message import Envelope, Message
-from zactor.replication.identity_file import finish_setting_aside
-from zactor.replication.lineage import Lineage
+from zactor.replication.consensus.routine_log import RoutineLog
 from zactor.replication.member import Member
-from zactor.replication.routine_log import RoutineLog
+from zactor.replication.members.identity_file import finish_setting_aside
+from zactor.replication.members.lineage import Lineage
 from zactor.stateful.entities.store import ELECTION_TIMEOUT_NS, HEARTBEAT_NS, ShardRuntime
 from zactor.supervision import Supervision
 from zactor.units import ByteSize, Duration

@@ -16,8 +16,8 @@ from nodes.raft.core import HardState
 from nodes.raft.members import Members
 from nodes.raft.storage import RaftDiskState
 from zactor.errors import Corrupt
-from zactor.replication.lineage import Lineage, next_lineage
-from zactor.replication.logfiles import UnusableLog, finding_of
+from zactor.replication.log.logfiles import UnusableLog, finding_of
+from zactor.replication.members.lineage import Lineage, next_lineage
 from zactor.storage.disk import Disk
 from zactor.storage.setbacks import Setback
 

@@ -14,7 +14,7 @@ from typing import Any, Protocol, TypeAlias
 
 from zactor.actor import Actor
 from zactor.message import Message, Ref
-from zactor.replication.coretimer import TICK_NS
+from zactor.replication.consensus.coretimer import TICK_NS
 from zactor.stateful.entities.store import ELECTION_TIMEOUT_NS, HEARTBEAT_NS, wake
 from zactor.storage.statefolder import PLACEMENT_NAME
 

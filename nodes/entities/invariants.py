@@ -17,10 +17,10 @@ from nodes.raft.messages import EntryType, LogEntry
 from zactor.actor import Actor
 from zactor.errors import Corrupt
 from zactor.judges.subjects import about
-from zactor.replication.lineage import Lineage
+from zactor.replication.members.lineage import Lineage
 from zactor.stateful.durable.entries import IDEMPOTENT, PARKED
 from zactor.stateful.entities import rows
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 from .copy import ShardCopy
 from .copyfolder import GIVEN_UP

@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 from nodes.raft.core import Raft
 from nodes.raft.storage import RaftDiskState
-from zactor.replication.bootstrap import Founding
-from zactor.replication.identity import PeerMemory
 from zactor.replication.member import Member
+from zactor.replication.members.bootstrap import Founding
+from zactor.replication.members.identity import PeerMemory
 
 from .copyfolder import CopyMemory
 

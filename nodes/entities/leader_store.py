@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from nodes.raft.core import Raft
 from zactor.actor import Actor
-from zactor.replication.diskspace import DiskSpace
+from zactor.replication.log.diskspace import DiskSpace
 from zactor.replication.member import Member
 from zactor.stateful.entities.store import NotCached, RowChanges, wake
 

@@ -15,8 +15,8 @@ from nodes.raft.core import Raft
 from nodes.raft.snapshots import RaftSnapshots
 from nodes.raft.storage import RaftHead
 from zactor.errors import Corrupt, DiskFull
+from zactor.replication.log.snapshot_transfer import Cutting, Snapshots
 from zactor.replication.member import Member
-from zactor.replication.snapshot_transfer import Cutting, Snapshots
 from zactor.stateful.entities.store import Residue
 
 from .records import RecordService

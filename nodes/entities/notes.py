@@ -10,7 +10,7 @@ import msgspec
 from zactor.actor import Actor
 from zactor.errors import Corrupt
 from zactor.message import encode
-from zactor.replication.identity import draw_token
+from zactor.replication.members.identity import draw_token
 from zactor.storage.disk import Disk
 from zactor.storage.journal import record, scan
 

@@ -21,8 +21,8 @@ from typing import NamedTuple
 from nodes.raft.log import RaftLog
 from nodes.raft.messages import EntryType
 from zactor.errors import Corrupt
-from zactor.replication.lineage import Lineage
-from zactor.replication.logfiles import finding_of
+from zactor.replication.log.logfiles import finding_of
+from zactor.replication.members.lineage import Lineage
 from zactor.stateful.entities.rows import OWN, Row, entities_around, owner_of
 from zactor.stateful.entities.shard_files import SHARD_FILES
 from zactor.stateful.entities.store import DamagedRows

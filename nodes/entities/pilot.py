@@ -13,10 +13,10 @@ from typing import NamedTuple
 from nodes.raft.core import Raft
 from nodes.raft.membership import BEHIND_MAX
 from nodes.raft.progress import ProgressState
-from zactor.replication.diskspace import DiskSpace
+from zactor.replication.log.diskspace import DiskSpace
 from zactor.replication.member import Member
-from zactor.replication.regrouping import SILENT_TIMEOUTS
-from zactor.replication.roster import Roster
+from zactor.replication.members.regrouping import SILENT_TIMEOUTS
+from zactor.replication.members.roster import Roster
 from zactor.stateful.entities.store import ShardRuntime
 
 from .census import Census

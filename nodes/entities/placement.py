@@ -15,9 +15,9 @@ from typing import ClassVar
 from zactor.actor import Actor, Down, Up, on
 from zactor.errors import Refused
 from zactor.message import Envelope, Message, Ref
-from zactor.replication.laggards import OUTRUN
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, StepAside, Welcome
-from zactor.replication.routine_log import RoutineLog
+from zactor.replication.consensus.laggards import OUTRUN
+from zactor.replication.consensus.routine_log import RoutineLog
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, StepAside, Welcome
 from zactor.stateful.entities.copies import Beginning, DescribeShards, DrainProcesses, RecoverShards, ShardStatus
 from zactor.stateful.entities.store import ShardRuntime, runtime_of, wake
 from zactor.stateful.erasing.messages import CheckPurge, OpenReserve, PurgeProgress, PurgeRecordings

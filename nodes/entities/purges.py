@@ -16,7 +16,7 @@ import msgspec
 from zactor.actor import Actor
 from zactor.errors import Corrupt, DiskFull
 from zactor.message import Message
-from zactor.replication.logfiles import TAKEN
+from zactor.replication.log.logfiles import TAKEN
 from zactor.stateful.entities.store import recordings_of
 from zactor.stateful.erasing.messages import CheckPurge, PurgeProgress, PurgeRecordings
 from zactor.stateful.erasing.recordings import remove_other_recordings

@@ -18,13 +18,13 @@ import msgspec
 
 from nodes.raft.core import Raft
 from zactor.errors import Failure, Refused
+from zactor.replication.log.parts import decoded
 from zactor.replication.member import Member
 from zactor.replication.messages import NoSpace
-from zactor.replication.parts import decoded
 from zactor.replication.protocols import InstalledHead
-from zactor.replication.reads import Reads
-from zactor.replication.replica import CallbackAnswer
-from zactor.replication.service import Service
+from zactor.replication.requests.reads import Reads
+from zactor.replication.requests.replica import CallbackAnswer
+from zactor.replication.requests.service import Service
 from zactor.replication.statemachine import StateMachine
 from zactor.stateful.entities.store import RowChanges
 

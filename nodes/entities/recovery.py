@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from zactor.errors import Refused
-from zactor.replication.lineage import next_lineage
+from zactor.replication.members.lineage import next_lineage
 
 from .census import Census
 from .reports import GoOnAlone

@@ -19,11 +19,11 @@ from nodes.raft.core import Raft
 from nodes.raft.storage import RaftHead
 from zactor.errors import Failure, Refused
 from zactor.message import Message
-from zactor.replication.inflight import slowest_ns
-from zactor.replication.lineage import Lineage
+from zactor.replication.consensus.inflight import slowest_ns
+from zactor.replication.log.snapshot_transfer import Snapshots
 from zactor.replication.member import Member
-from zactor.replication.roster import Roster
-from zactor.replication.snapshot_transfer import Snapshots
+from zactor.replication.members.lineage import Lineage
+from zactor.replication.members.roster import Roster
 
 from .blocks import RowBlock, describe_damage
 from .census import Census

@@ -17,9 +17,9 @@ from nodes.raft.core import Raft
 from nodes.raft.storage import RaftHead
 from zactor.backoff import Backoff
 from zactor.errors import DiskFull
-from zactor.replication.diskspace import DiskSpace
+from zactor.replication.log.diskspace import DiskSpace
+from zactor.replication.log.snapshot_transfer import Snapshots
 from zactor.replication.member import Member
-from zactor.replication.snapshot_transfer import Snapshots
 from zactor.stateful.entities.store import Residue
 from zactor.stateful.erasing.erasures import AFTER_START_NS, PARTS
 

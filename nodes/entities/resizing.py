@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 
 from zactor.actor import Actor
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, StepAside, Welcome
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, StepAside, Welcome
 from zactor.stateful.entities.copies import DrainProcesses
 
 from . import verdicts

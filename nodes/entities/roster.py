@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from nodes.raft.core import Raft
 from zactor.message import Ref
-from zactor.replication.lineage import Lineage
 from zactor.replication.member import Member
-from zactor.replication.roster import M, Roster
+from zactor.replication.members.lineage import Lineage
+from zactor.replication.members.roster import M, Roster
 from zactor.storage.statefolder import PLACEMENT_NAME
 
 from .candidacy import Candidacy

@@ -18,8 +18,8 @@ from nodes.raft.storage import RaftHead
 from zactor.actor import Actor
 from zactor.errors import Corrupt, DiskFull
 from zactor.message import Message
-from zactor.replication.snapshot_transfer import Snapshots
-from zactor.replication.snapshots import JOURNAL
+from zactor.replication.log.snapshot_transfer import Snapshots
+from zactor.replication.log.snapshots import JOURNAL
 from zactor.storage.journal import HEADER, RECORD_SIZE_MAX, origin_of, scan
 
 from .blocks import is_frame_whole

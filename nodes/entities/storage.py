@@ -19,8 +19,8 @@ from nodes.raft.members import Members
 from nodes.raft.storage import RaftDiskState, RaftHead, RaftStorage
 from zactor.errors import Corrupt, DiskFull, UserError
 from zactor.message import encode
-from zactor.replication.logfiles import TAKEN
-from zactor.replication.snapshots import SNAPSHOT, UNFINISHED
+from zactor.replication.log.logfiles import TAKEN
+from zactor.replication.log.snapshots import SNAPSHOT, UNFINISHED
 from zactor.storage.disk import Disk
 from zactor.world import QuickReads, Read
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from nodes.raft.core import Raft
-from zactor.replication.coretimer import CoreTimer
-from zactor.replication.diskpace import STALLED_NS
+from zactor.replication.consensus.coretimer import CoreTimer
+from zactor.replication.log.diskpace import STALLED_NS
 from zactor.replication.member import Member
 from zactor.replication.protocols import Core
 

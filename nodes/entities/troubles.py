@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from zactor.values.phrases import plural
+from zactor.values.texts.phrases import plural
 
 from .census import Census
 from .founding import is_all_lost, obstacle

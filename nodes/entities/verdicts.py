@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable
 from typing import NamedTuple
 
-from zactor.replication.resizing import ResizeVerdict
+from zactor.replication.members.resizing import ResizeVerdict
 
 from .census import Census
 from .reports import number_of

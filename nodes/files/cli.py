@@ -18,6 +18,7 @@ from typing import IO, Annotated, Any, NamedTuple
 
 import typer
 
+from zactor.cli.arguments.flags import Commands
 from zactor.cli.common import (
     FAILED,
     OK,
@@ -30,12 +31,11 @@ from zactor.cli.common import (
     say,
     seconds,
 )
-from zactor.cli.flags import Commands
 from zactor.cli.time_limit import time_limit
 from zactor.errors import Failure, Refused, UserError
 from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
-from zactor.values.text import harmless, readable
+from zactor.values.texts.text import harmless, readable
 
 from . import cli_output
 from .cli_paths import path_there

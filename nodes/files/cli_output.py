@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from zactor.cli.common import table
 from zactor.errors import Failure
 from zactor.units import format_size
-from zactor.values.phrases import plural
+from zactor.values.texts.phrases import plural
 
 from .clients.client import FilesClient
 from .clients.fsck import CheckReport, ChunkCopies

@@ -18,7 +18,7 @@ from zactor.actor import on
 from zactor.errors import Corrupt, Failure, Overloaded, Refused
 from zactor.judges.workload import Workload
 from zactor.message import Message, Refs
-from zactor.replication.client import OutcomeUnknown
+from zactor.replication.clients.client import OutcomeUnknown
 from zactor.replication.messages import WINDOW, EndSession, OpenSession, Query, Renew, Submit
 
 from .clients import slips

@@ -14,7 +14,7 @@ import msgpack  # type: ignore[import-untyped]
 import msgspec
 
 from zactor.message import MESSAGE_SIZE_MAX
-from zactor.values.text import is_plain_utf8, text_of
+from zactor.values.texts.text import is_plain_utf8, text_of
 
 from .errors import GatewayError
 

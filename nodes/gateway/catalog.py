@@ -17,8 +17,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from zactor.contracts.model import FailureContract, GetContract, MessageContract, NodeContract
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, Refused, UserError
+from zactor.kernel.contracts.model import FailureContract, GetContract, MessageContract, NodeContract
 from zactor.message import Message
 from zactor.servers.sidecar import GatewayClient, Layout
 from zactor.servers.stateful_routes import OWN_PREFIX

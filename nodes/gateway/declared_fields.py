@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from zactor.contracts.model import DeclaredPart, MessageContract
+from zactor.kernel.contracts.model import DeclaredPart, MessageContract
 from zactor.servers import sidecar
 
 NAMES_MAX = 100

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from zactor.contracts.model import FailureContract
 from zactor.errors import (
     ActorFailed,
     ActorStopped,
@@ -23,11 +22,12 @@ from zactor.errors import (
     UserError,
     is_caused_by,
 )
+from zactor.kernel.contracts.model import FailureContract
 from zactor.servers import sidecar
 from zactor.servers.sidecar import NoLeader, Right, Rights
-from zactor.values.converting import FieldPath
-from zactor.values.secret import hidden
-from zactor.values.text import join, readable
+from zactor.values.input.converting import FieldPath
+from zactor.values.secrets.secret import hidden
+from zactor.values.texts.text import join, readable
 
 _PERHAPS = "it may have been handled"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from fnmatch import fnmatchcase
 
-from zactor.values.text import did_you_mean
+from zactor.values.texts.text import did_you_mean
 
 FORM = 'patterns of node and message, such as [greeter.Greet, "pool.*"]'
 

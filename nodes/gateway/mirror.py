@@ -1,7 +1,7 @@
 """A mirror is a struct that the gateway builds from the schema of a message whose class it does not have.
 
 With a mirror, msgspec checks a caller's body in C, and the node is not asked. Only a message whose contract has
-`has_plain_fields` gets a mirror (`zactor.contracts.schemas`).
+`has_plain_fields` gets a mirror (`zactor.kernel.contracts.schemas`).
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from zactor.contracts.model import Schema
-from zactor.contracts.schemas import DEFS
+from zactor.kernel.contracts.model import Schema
+from zactor.kernel.contracts.schemas import DEFS
 
 _SCALARS: dict[str, Any] = {"null": None, "boolean": bool, "integer": int, "number": float, "string": str}
 _FORMATS: dict[str, Any] = {"date": datetime.date, "uuid": uuid.UUID, "base64": bytes}

@@ -17,19 +17,19 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.contracts.inputs import WrongField, accepted
-from zactor.contracts.model import AcceptFields, BodyFormat, RenderOutput, WireValue
 from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, TooLarge, UserError
+from zactor.kernel.contracts.inputs import WrongField, accepted
+from zactor.kernel.contracts.model import AcceptFields, BodyFormat, RenderOutput, WireValue
 from zactor.message import Opaque, check_key
 from zactor.servers import sidecar
 from zactor.servers.running import ServerReport
 from zactor.servers.sidecar import GatewayClient, Layout, Right, Rights
 from zactor.servers.stateful_routes import DURABLE_REQUESTS, OWN_PREFIX
-from zactor.values.codec import SCALARS, decode_any, encoded
-from zactor.values.converting import lacks_whole_number
-from zactor.values.notes import without_notes
-from zactor.values.secret import Secret
-from zactor.values.text import did_you_mean
+from zactor.values.input.converting import lacks_whole_number
+from zactor.values.secrets.secret import Secret
+from zactor.values.texts.text import did_you_mean
+from zactor.values.wire.codec import SCALARS, decode_any, encoded
+from zactor.values.wire.notes import without_notes
 
 from .bodies import bounded_json, check_json, too_large, unpacked
 from .catalog import Catalog, MessageRoute

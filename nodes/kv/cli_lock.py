@@ -19,7 +19,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 
 from zactor.errors import AskTimeout, Failure, UserError
-from zactor.live.orphans import end_all
+from zactor.live.interpreter.orphans import end_all
 from zactor.system.own_process import adopt_orphans
 from zactor.system.processes import ChildProcess, ProcessTable, is_marked, next_ended_child, open_process, parent_of
 from zactor.system.support import require_linux

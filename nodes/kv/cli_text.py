@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any, cast, get_args
 
 from zactor.errors import UserError
-from zactor.values.text import harmless
+from zactor.values.texts.text import harmless
 
 from . import operations as op
 

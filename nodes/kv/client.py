@@ -1,7 +1,7 @@
 """The client of the store, for actors and for programs. The client finds the leader, and makes each change once.
 
 A retry after a failover could apply a change twice. So all changes go through a session
-(`zactor.replication.client`), by whose numbers the replicas skip a repeated change.
+(`zactor.replication.clients.client`), by whose numbers the replicas skip a repeated change.
 
 The client sends through a *caller*: an actor's `self`, or an `AsyncClient`. A change or a read is sent when its method
 is called, so many requests can be in flight before the first is awaited. Each result must be awaited.
@@ -22,9 +22,9 @@ from msgspec.structs import replace
 
 from zactor.errors import Failure, OutcomeUnknown
 from zactor.message import Ref, encode
-from zactor.replication.client import GIVE_UP_S, RETRIED, Caller, SessionClient, forget
-from zactor.replication.logclock import DRAWN
+from zactor.replication.clients.client import GIVE_UP_S, RETRIED, Caller, SessionClient, forget
 from zactor.replication.messages import BODY_SIZE_MAX, Level, Rewind
+from zactor.replication.requests.logclock import DRAWN
 from zactor.units import TimeSpan, format_duration, format_size, to_seconds
 
 from . import operations as op

@@ -34,7 +34,7 @@ async def connect(
     has several stores, name one in `node`. Raises `NotRunning` if the topology is not running, and `UserError` if it is
     not clear which store is meant.
     """
-    from zactor.home.discovery import find_running
+    from zactor.live.home.discovery import find_running
 
     home, _ = find_running(None if topology is None else os.fspath(topology), None, "its name or file")
     async with AsyncClient(home) as caller:

@@ -14,9 +14,9 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.message import UNDECODABLE
-from zactor.replication.lineage import FLOOR_MAX
+from zactor.replication.members.lineage import FLOOR_MAX
 from zactor.units import format_size
-from zactor.values.text import lines_of
+from zactor.values.texts.text import lines_of
 from zactor.version import VERSION
 
 from . import operations as op

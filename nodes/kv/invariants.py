@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from zactor.actor import Actor
 from zactor.judges.subjects import about
-from zactor.replication.judging import groups
+from zactor.replication.consensus.judging import groups
 from zactor.replication.member import Member
 
 from .store import Store

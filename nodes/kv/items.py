@@ -16,7 +16,7 @@ from collections.abc import Generator, Iterable, Iterator
 from sortedcontainers import SortedList
 
 from zactor.message import encode
-from zactor.replication.frozen import Frozen
+from zactor.replication.requests.frozen import Frozen
 from zactor.system.checksum import crc32c
 
 from .operations import Item

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from zactor.judges.history import Operation
 from zactor.judges.verdict import Verdict
-from zactor.replication.logclock import DRAWN
+from zactor.replication.requests.logclock import DRAWN
 
 from .judges import DRIFT, Wrong, revision_of
 from .models import LEASES

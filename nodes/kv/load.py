@@ -18,7 +18,7 @@ import msgspec
 from zactor.errors import Failure
 from zactor.judges.history import History
 from zactor.message import Ref
-from zactor.replication.client import Caller, OutcomeUnknown
+from zactor.replication.clients.client import Caller, OutcomeUnknown
 from zactor.replication.messages import Level
 
 from . import operations as op

@@ -13,7 +13,7 @@ import msgspec
 
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
-from zactor.replication.parts import decoded, in_parts
+from zactor.replication.log.parts import decoded, in_parts
 
 from .backlog import Backlog
 from .items import Items

@@ -1,8 +1,8 @@
 """The client's side of a watch: its place in the store's log, which moves on with each answer.
 
 A revision alone is no place, since a store that is begun again counts from 1 again. So a watcher also remembers the
-store's origin (`zactor.replication.origin`), and ends with `Compacted` when another store answers. `watches.py` has the
-store's side.
+store's origin (`zactor.replication.members.origin`), and ends with `Compacted` when another store answers. `watches.py`
+has the store's side.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from zactor.message import encode
-from zactor.replication.client import RETRIED, Mark, SessionClient
+from zactor.replication.clients.client import RETRIED, Mark, SessionClient
 from zactor.replication.messages import OtherGroup
 
 from . import operations as op

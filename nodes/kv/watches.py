@@ -21,7 +21,7 @@ from bisect import bisect_left
 from typing import NamedTuple
 
 from zactor.message import encode
-from zactor.replication.session_records import SKIPPED
+from zactor.replication.requests.session_records import SKIPPED
 from zactor.replication.statemachine import WatchAnswer
 
 from .backlog import CHANGES_MAX, Backlog

@@ -15,7 +15,7 @@ from zactor.actor import on
 from zactor.errors import Failure, Refused
 from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
-from zactor.replication.client import OutcomeUnknown
+from zactor.replication.clients.client import OutcomeUnknown
 from zactor.replication.messages import EndSession, Level, OpenSession, Query, Renew, Submit, Watch
 from zactor.units import ByteSize
 

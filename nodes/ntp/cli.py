@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import typer
 
+from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.common import (
     FAILED,
     OK,
@@ -25,7 +26,6 @@ from zactor.cli.common import (
     say,
     write_out,
 )
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.clocks.status import ClockStatus, LastExchange, PtpExchange, SourceStatus, Status
 from zactor.errors import Failure, UserError
 from zactor.message import Message
@@ -220,7 +220,7 @@ async def _measure_from(client: TopologyClient, name: str, names: list[str]) -> 
 def plot(run: RunOption = "latest", output: OutputOption = None, flags: TopologyFlags = ONLY) -> None:
     """Draw the corrections, bounds and frequencies of the clocks of a run, as SVG."""
     from zactor.cli.commands.runs import run_folder
-    from zactor.debug.runlog import RunLog
+    from zactor.logs.reading.runlog import RunLog
 
     where = run_folder(*flags, run)
     with RunLog(where) as log:

@@ -10,7 +10,7 @@ from collections.abc import Container, Generator
 from functools import partial
 from typing import TYPE_CHECKING
 
-from zactor.replication.election_log import ElectionLog
+from zactor.replication.consensus.election_log import ElectionLog
 
 from .ballots import Ballot
 from .configs import decode_quorums

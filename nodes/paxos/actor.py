@@ -11,12 +11,12 @@ from typing import Any, ClassVar
 from zactor.actor import link, on
 from zactor.errors import Refused
 from zactor.message import Ref, Refs
-from zactor.plugins.machines import new_machine
-from zactor.plugins.registry import MachineName, machine
-from zactor.replication.bootstrap import LOOK_S
 from zactor.replication.member import ServingMember
+from zactor.replication.members.bootstrap import LOOK_S
 from zactor.replication.messages import Recover, Survived
-from zactor.replication.service import Service
+from zactor.replication.requests.service import Service
+from zactor.topology.plugins.machines import new_machine
+from zactor.topology.plugins.registry import MachineName, machine
 
 from .actions import is_batch
 from .core import MultiPaxos

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import msgspec
 import typer
 
+from zactor.cli.arguments.flags import Commands
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, say
-from zactor.cli.flags import Commands
 from zactor.cli.group_commands import (
     ENTRIES_SHOWN,
     FromOption,
@@ -95,8 +95,8 @@ def log(
     `snapshot`, or as missing. If a peer does not answer, its log is read from its folder, so the command also works
     after `down`. For the promises and their reasons, see `zactor logs --event 'promise_*'`.
     """
-    from zactor.cli.log_listing import LogAlgorithm, LogQuery, list_log  # not needed for help
-    from zactor.debug.commands import paxos_commands
+    from zactor.cli.output.log_listing import LogAlgorithm, LogQuery, list_log  # not needed for help
+    from zactor.debug.display.commands import paxos_commands
 
     from .listing import stored_reader
 

@@ -15,8 +15,8 @@ from collections.abc import Iterable
 import msgspec
 
 from zactor.message import decoder, encode
-from zactor.replication.membership import KeptOut
-from zactor.replication.parts import decoded
+from zactor.replication.log.parts import decoded
+from zactor.replication.members.membership import KeptOut
 
 from .quorums import Quorums
 

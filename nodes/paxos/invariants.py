@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from zactor.actor import Actor
 from zactor.judges.subjects import about
-from zactor.replication.judging import EachLineage, groups, machine_trouble, members
+from zactor.replication.consensus.judging import EachLineage, groups, machine_trouble, members
 
 from .ballots import ZERO, Ballot
 from .core import MultiPaxos

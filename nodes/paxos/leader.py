@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zactor.replication.batches import BULK_SIZE
-from zactor.replication.inflight import SendWindow, slowest_ns
-from zactor.replication.membership import KeptOut
+from zactor.replication.consensus.inflight import SendWindow, slowest_ns
+from zactor.replication.members.membership import KeptOut
+from zactor.replication.requests.batches import BULK_SIZE
 
 from .ballots import Ballot
 from .configs import ALPHA, decode_quorums, encode_quorums

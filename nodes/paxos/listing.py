@@ -5,8 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from zactor.message import decoder
-from zactor.replication.identity import new_identity
-from zactor.replication.log_pages import (
+from zactor.replication.log.log_pages import (
     ListedEntry,
     LogOutline,
     LogPage,
@@ -16,6 +15,7 @@ from zactor.replication.log_pages import (
     StoredLog,
     page_of,
 )
+from zactor.replication.members.identity import new_identity
 
 from .ballots import ZERO
 from .configs import ALPHA, Config, Configs

@@ -1,4 +1,4 @@
-"""Changes of the acceptors: to follow the topology, as `zactor.replication.regrouping` decides, or for an operator.
+"""Changes of the acceptors: to follow the topology (`zactor.replication.members.regrouping`), or for an operator.
 
 An acceptor that has lost its disk answers under a new identity. The leader puts the new identity in the place of the
 old when the acceptor has caught up ("Paxos Made Live", 5.1).
@@ -13,10 +13,10 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, cast
 
 from zactor.errors import Failure, Refused, UserError
-from zactor.replication.identity import new_identity
-from zactor.replication.membership import KeptOut
+from zactor.replication.members.identity import new_identity
+from zactor.replication.members.membership import KeptOut
+from zactor.replication.members.regrouping import SILENT_TIMEOUTS, Contact, Regrouping
 from zactor.replication.messages import Unavailable
-from zactor.replication.regrouping import SILENT_TIMEOUTS, Contact, Regrouping
 
 from .leader import AcceptorProgress
 from .messages import NO_OP, Hello

@@ -17,8 +17,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zactor.replication.identity import node_of
-from zactor.replication.inflight import slowest_ns
+from zactor.replication.consensus.inflight import slowest_ns
+from zactor.replication.members.identity import node_of
 
 from .ballots import Ballot
 from .messages import VALUE_SIZE_MAX, PrepareSlots, PromiseSlots, PValue

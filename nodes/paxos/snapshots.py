@@ -1,6 +1,6 @@
 """Snapshots in Multi-Paxos: the state of the machine replaces the slots that it has applied ("Paxos Made Live", 5.5).
 
-`zactor.replication.snapshot_transfer` writes, sends and receives the file, and calls this class for Paxos's part.
+`zactor.replication.log.snapshot_transfer` writes, sends and receives the file, and calls this class for Paxos's part.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import Corrupt
 from zactor.message import Ref
-from zactor.replication.snapshots import UnusableTransfer
+from zactor.replication.log.snapshots import UnusableTransfer
 
 from .core import PaxosSave
 from .messages import SnapshotChunk

@@ -8,8 +8,8 @@ from typing import Annotated, Any, TypeAlias
 from zactor.actor import Actor, NodeConfig, on
 from zactor.errors import UserError
 from zactor.message import Message, Opaque, bulk_fields
-from zactor.plugins import registry
 from zactor.topics import Topic
+from zactor.topology.plugins import registry
 from zactor.units import LocalAddress, Unit
 
 from .frames import frames_of, message_of

@@ -9,13 +9,13 @@ from typing import Any
 import msgspec
 from msgspec import UNSET
 
-from zactor.contracts.inputs import check_finite
-from zactor.contracts.outputs import rendered
+from zactor.kernel.contracts.inputs import check_finite
+from zactor.kernel.contracts.outputs import rendered
 from zactor.kernel.formats.layouts import layout_of, reading
 from zactor.message import Message, Opaque, decoder
 from zactor.topics import key_of
-from zactor.values import words
-from zactor.values.codec import encoded, read
+from zactor.values.input import words
+from zactor.values.wire.codec import encoded, read
 
 _decode_fields = words.decoder(dict[str, Any])  # numbers keep their digits
 

@@ -13,7 +13,7 @@ from collections.abc import Container, Generator
 from functools import partial
 from typing import TYPE_CHECKING
 
-from zactor.replication.election_log import ElectionLog
+from zactor.replication.consensus.election_log import ElectionLog
 from zactor.world import QuickDisk
 
 from .core import Raft, RaftReady, RaftSettings

@@ -12,17 +12,17 @@ from typing import Any, ClassVar
 from zactor.actor import LinkChanged, Need, NodeConfig, link, on
 from zactor.context import Later
 from zactor.message import Envelope, Message, Refs
-from zactor.plugins.machines import code_of, machine_in, new_machine, wrong_machine
-from zactor.plugins.registry import MachineName, machine
-from zactor.replication.identity import PeerIdentity
-from zactor.replication.identity_file import finish_setting_aside
-from zactor.replication.idle_settings import idle_settings_of_member
-from zactor.replication.lineage import Superseded
-from zactor.replication.log_pages import LogPage, ReadLog, with_machine
+from zactor.replication.log.log_pages import LogPage, ReadLog, with_machine
+from zactor.replication.log.saving import Full
 from zactor.replication.member import ServingMember
+from zactor.replication.members.identity import PeerIdentity
+from zactor.replication.members.identity_file import finish_setting_aside
+from zactor.replication.members.idle_settings import idle_settings_of_member
+from zactor.replication.members.lineage import Superseded
 from zactor.replication.messages import Recover
-from zactor.replication.saving import Full
-from zactor.replication.service import Service
+from zactor.replication.requests.service import Service
+from zactor.topology.plugins.machines import code_of, machine_in, new_machine, wrong_machine
+from zactor.topology.plugins.registry import MachineName, machine
 
 from .actions import RaftActions, best_voter
 from .core import Raft

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 
 from zactor.errors import Failure, Refused
-from zactor.replication.admin import AWAY_S, GroupAdmin
-from zactor.replication.admin import CHANGE_S as CHANGE_S
-from zactor.replication.admin import STATUS_S as STATUS_S
-from zactor.replication.client import RetryBudget
+from zactor.replication.clients.admin import AWAY_S, GroupAdmin
+from zactor.replication.clients.admin import CHANGE_S as CHANGE_S
+from zactor.replication.clients.admin import STATUS_S as STATUS_S
+from zactor.replication.clients.client import RetryBudget
 from zactor.replication.messages import Unavailable
 
 from .members import NOT_NOW, Members

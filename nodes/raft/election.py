@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zactor.replication.election_log import VoterReason
-from zactor.replication.identity import node_of
+from zactor.replication.consensus.election_log import VoterReason
+from zactor.replication.members.identity import node_of
 
 from .messages import RequestVote, Vote
 

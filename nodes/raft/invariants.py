@@ -12,7 +12,7 @@ import msgspec
 
 from zactor.actor import Actor
 from zactor.judges.subjects import about
-from zactor.replication.judging import EachLineage, groups, machine_trouble, members
+from zactor.replication.consensus.judging import EachLineage, groups, machine_trouble, members
 
 from .actor import RaftPeer
 from .core import Raft

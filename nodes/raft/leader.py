@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zactor.message import Message
-from zactor.replication.membership import KeptOut
+from zactor.replication.members.membership import KeptOut
 
 from .log import members_entry
 from .members import Members

@@ -6,7 +6,7 @@ from functools import partial
 
 from zactor.errors import Corrupt
 from zactor.message import decoder
-from zactor.replication.log_pages import (
+from zactor.replication.log.log_pages import (
     ListedEntry,
     LogOutline,
     LogPage,

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from zactor.message import decoder, encode
-from zactor.replication.membership import KeptOut
+from zactor.replication.members.membership import KeptOut
 
 from .members import Members
 from .messages import EntryType, LogEntry

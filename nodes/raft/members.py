@@ -16,7 +16,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from zactor.replication.identity import node_of
+from zactor.replication.members.identity import node_of
 
 NOT_NOW = "the members cannot be changed now"
 """The beginning of each refusal after which the operator's command tries again."""
@@ -102,7 +102,7 @@ def with_newcomer(
     """Return the voters and the learners after `identity` has replaced its node's former identity, as a learner.
 
     A peer that has lost its disk has forgotten its votes. The peer must not vote under the old identity, and so joins
-    under a new identity, which replaces the old (thesis 3.8; `zactor.replication.identity`).
+    under a new identity, which replaces the old (thesis 3.8; `zactor.replication.members.identity`).
     """
     voters, learners = without_node(members, node_of(identity), node_of)
     return voters, (*learners, identity)

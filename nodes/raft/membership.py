@@ -4,7 +4,7 @@ A new voter with an empty log raises the majority, but cannot acknowledge anythi
 failure would then stop the group. So each newcomer joins as a learner, and the leader promotes the learner when it is
 close behind (thesis 4.2.1).
 
-`zactor.replication.bootstrap` asks the peers for their group, and calls `meet` with the answers.
+`zactor.replication.members.bootstrap` asks the peers for their group, and calls `meet` with the answers.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any
 from zactor.context import Later
 from zactor.errors import DiskFull, Failure, Refused
 from zactor.message import Message
-from zactor.replication.bootstrap import LOOK_S, Founding
-from zactor.replication.identity import AcknowledgedEntries, Heard, PeerMemory, SavedEnd, genesis
-from zactor.replication.membership import KeptOut, MembershipPlan
+from zactor.replication.members.bootstrap import LOOK_S, Founding
+from zactor.replication.members.identity import AcknowledgedEntries, Heard, PeerMemory, SavedEnd, genesis
+from zactor.replication.members.membership import KeptOut, MembershipPlan
 from zactor.replication.messages import NotLeader, Survived
 
 from .actions import become_only_voter

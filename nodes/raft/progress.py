@@ -5,7 +5,8 @@ with entries which the follower must reject, or cannot store as fast. So a follo
 etcd (thesis 10.2.2):
 
 - *Probe*: the leader does not know where the logs match, and sends one small message at a time.
-- *Replicate*: the logs match. The leader sends without waiting, up to a window (`zactor.replication.inflight`).
+- *Replicate*: the logs match. The leader sends without waiting, up to a window
+  (`zactor.replication.consensus.inflight`).
 - *Snapshot*: the follower's next entry is compacted. The leader sends no entries until the snapshot has arrived.
 """
 
@@ -15,7 +16,7 @@ from enum import Enum
 
 import msgspec
 
-from zactor.replication.inflight import SendWindow
+from zactor.replication.consensus.inflight import SendWindow
 
 PROBE_SIZE_MAX = 4 << 10
 """Most bytes of entries in a probe. More would be sent in vain, or twice if the next probe overtakes them."""

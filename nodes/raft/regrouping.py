@@ -1,12 +1,12 @@
-"""Raft's way to follow the topology (thesis 4). `zactor.replication.regrouping` decides who comes and goes."""
+"""Raft's way to follow the topology (thesis 4). `zactor.replication.members.regrouping` decides who comes and goes."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
-from zactor.replication.membership import KeptOut
-from zactor.replication.regrouping import Contact, Regrouping
+from zactor.replication.members.membership import KeptOut
+from zactor.replication.members.regrouping import Contact, Regrouping
 
 from .core import Raft
 from .membership import BEHIND_MAX

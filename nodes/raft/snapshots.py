@@ -1,7 +1,7 @@
 """Log compaction in Raft: a snapshot of the state machine replaces the beginning of the log (paper 7).
 
 A snapshot ends at the last *applied* entry, since the machine has no later entries yet, even if they are committed.
-`zactor.replication.snapshot_transfer` writes, sends and receives the file, and calls this class for Raft's part.
+`zactor.replication.log.snapshot_transfer` writes, sends and receives the file, and calls this class for Raft's part.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from zactor.errors import Corrupt
 from zactor.message import Ref
-from zactor.replication.snapshots import UnusableTransfer
+from zactor.replication.log.snapshots import UnusableTransfer
 
 from .core import Raft
 from .messages import SnapshotChunk, SnapshotTaken

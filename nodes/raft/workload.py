@@ -5,7 +5,7 @@ from __future__ import annotations
 from zactor.actor import Actor, on
 from zactor.errors import Failure, Refused
 from zactor.message import Message, Ref, Refs
-from zactor.replication.identity import node_of
+from zactor.replication.members.identity import node_of
 from zactor.units import Duration
 
 from .admin import RaftAdmin

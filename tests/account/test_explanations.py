@@ -15,7 +15,7 @@ from zactor.account.troubles import KINDS_MAX
 from zactor.account.witness import KernelWitness, is_explained
 from zactor.errors import DiskFailed
 from zactor.judges import about
-from zactor.values.secret import Secret
+from zactor.values.secrets.secret import Secret
 
 
 class OwnFailure(Failure):

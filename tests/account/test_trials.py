@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 from zactor.cli.main import run as zactor
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = pytest.mark.costly
 

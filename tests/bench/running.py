@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from zactor.clients.blocking import AsyncClient
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 
 ROOT = Path(__file__).parents[2]
 ZACTOR = ROOT / "bin" / "zactor"

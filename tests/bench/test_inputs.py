@@ -15,7 +15,7 @@ from nodes.files.metaserver.namespace import Namespace
 from tests.bench.files import namespace
 from tests.bench.sim.rows import FAULTS_MIN, planted_failure
 from tests.docs.pages import ROOT
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.sessions import Sessions
 
 
 def test_the_mistake_that_bench_sim_shrinks_is_found():

@@ -24,7 +24,7 @@ from zactor.kernel.topics.missed import count_matching
 from zactor.message import is_repeated
 from zactor.testing import Stage
 from zactor.topics import interest_in
-from zactor.values.classes import class_named
+from zactor.values.types.classes import class_named
 
 
 @dataclass

@@ -13,8 +13,8 @@ import pytest
 
 from zactor.actor import NodeConfig
 from zactor.errors import UserError
-from zactor.plugins import registry
 from zactor.topology.facts import idle_settings
+from zactor.topology.plugins import registry
 
 HEAD = """\
 import abc, dataclasses, typing

@@ -23,8 +23,8 @@ import zmq
 from tests.cli.transcript import Place, lines_until
 from zactor.cli.commands import doctor
 from zactor.cli.commands.doctor import Finding
-from zactor.home.folders import Home
-from zactor.plugins import registry
+from zactor.live.home.folders import Home
+from zactor.topology.plugins import registry
 
 Check = Callable[[Path], Iterator[Finding]]
 

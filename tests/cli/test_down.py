@@ -13,9 +13,9 @@ from tests.launchers.virtual_runs import built, node
 from zactor.cli.commands import topology
 from zactor.cli.common import FAILED, OK, USAGE
 from zactor.cli.main import run
-from zactor.home.folders import Home, Unreachable
 from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
 from zactor.launchers.state.memory import MEMORY
+from zactor.live.home.folders import Home, Unreachable
 
 
 class Running:

@@ -14,7 +14,7 @@ import pytest
 from zactor.cli.client import TopologyClient
 from zactor.cli.commands import ps
 from zactor.errors import AskTimeout, Failure
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 from zactor.live.world import Book, BookEntry
 
 BOOKS = {"sent": 1, "received": 1, "handled": 2, "queued": 0, "outbox": 0}

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from zactor.cli.reading_progress import reading_progress
+from zactor.cli.output.reading_progress import reading_progress
 
 LONG_AGO = SimpleNamespace(opened_ns=0, cache=SimpleNamespace(read_bytes=1234 * 10**6))
 

@@ -14,11 +14,11 @@ import pytest
 
 from tests.cli.transcript import Place
 from tests.launchers.story import pair
-from zactor.home import book_signal, discovery
-from zactor.home.folders import Home, Unreachable
-from zactor.home.runfiles import RunFiles
 from zactor.launchers import control
 from zactor.launchers.launcher import occupied
+from zactor.live.home import book_signal, discovery
+from zactor.live.home.folders import Home, Unreachable
+from zactor.live.home.runfiles import RunFiles
 
 pytestmark = pytest.mark.costly
 

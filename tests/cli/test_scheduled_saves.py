@@ -18,12 +18,12 @@ from msgspec.structs import replace
 
 from tests.kubernetes.exported import Project
 from tests.launchers.virtual_runs import built, node, settled, virtual
+from zactor.deploys.releases.store import ReleaseStore
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.kubernetes import checks, saves
 from zactor.launchers.backup.schedule import schedule_of
-from zactor.launchers.releases.store import ReleaseStore
-from zactor.live.http import listening, serving
+from zactor.live.home.folders import Home
+from zactor.live.monitoring.http import listening, serving
 
 pytestmark = pytest.mark.costly
 
@@ -159,7 +159,7 @@ def test_an_export_names_the_packages_that_the_image_lacks(project: Project, mor
 
 
 def test_the_export_of_a_unit_names_the_extra_that_its_python_lacks(project: Project) -> None:
-    for module in ("live.telemetry", "plugins.libraries"):
+    for module in ("live.output.telemetry", "topology.plugins.libraries"):
         project.patch.setattr(f"zactor.{module}.installed_version", lambda each: None if each.extras else "")
     project.put("t.yaml", f"{GREETER}\nenv: {{OTEL_TRACES_EXPORTER: otlp}}")
 

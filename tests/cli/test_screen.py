@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from nodes.balancer.workers import latency_text
-from zactor.cli import terminal
 from zactor.cli.common import table, with_units
-from zactor.launchers.changes import _difference
+from zactor.cli.output import terminal
+from zactor.deploys.rollout.changes import _difference
 
 HEAD = ("NODE", "STATE", "LAST ERROR")
 ROWS = [("store/0", "gone", "the disk is full, and five restarts in a minute did not help"), ("store/1", "ready", "-")]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from zactor.cli.sim_log import StoryPrinter
+from zactor.cli.output.sim_log import StoryPrinter
 from zactor.judges.workload import ANSWERED, FAILED, INVOKED
 
 

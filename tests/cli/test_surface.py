@@ -126,4 +126,4 @@ def facts(parameter: Any) -> str:
 def test_a_frequent_command_imports_no_library_that_it_may_not_need(tmp_path: Path, command: str) -> None:
     _, modules = run_and_list_modules([command, "--help"], tmp_path)
 
-    assert not modules & {"zmq", "ruamel.yaml", "importlib.metadata", "structlog", "zactor.live.disk"}
+    assert not modules & {"zmq", "ruamel.yaml", "importlib.metadata", "structlog", "zactor.live.state.disk"}

@@ -11,7 +11,7 @@ import pytest
 import typer
 
 from zactor.cli.main import _terminal_for
-from zactor.values.terminal_guard import guarded_terminal, redraw_line, unguarded
+from zactor.values.texts.terminal_guard import guarded_terminal, redraw_line, unguarded
 
 TEXT = "é\x1b[8m\x1b]0;x\x07\r\x9b\u202e"
 ESCAPED = r"é\x1b[8m\x1b]0;x\x07\r\u009b\u202e"

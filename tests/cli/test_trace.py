@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from zactor.debug.formatting import Contents
+from zactor.debug.display.formatting import Contents
 from zactor.debug.request.sentences import message_text
-from zactor.debug.run_message import RunMessage
+from zactor.debug.runs.run_message import RunMessage
 from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Ref, encode
 from zactor.recording.scan import RecordingFacts

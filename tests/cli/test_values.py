@@ -9,7 +9,15 @@ import msgspec
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.cli.message_args import build_message, describe_fields, kinds_behind, messages_of, plain, type_name, written
+from zactor.cli.arguments.message_args import (
+    build_message,
+    describe_fields,
+    kinds_behind,
+    messages_of,
+    plain,
+    type_name,
+    written,
+)
 from zactor.errors import UserError
 from zactor.message import Message, Ref
 from zactor.topology.model import Instance

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.debug.planted import PlantedRun, Worker
-from zactor.cli import terminal
 from zactor.cli.common import table
-from zactor.cli.waterfall import WaterfallText
+from zactor.cli.output import terminal
+from zactor.cli.output.waterfall import WaterfallText
 from zactor.debug.request.folding import folded
-from zactor.values.widths import cut_to, width_of
+from zactor.values.texts.widths import cut_to, width_of
 
 WIDTHS = {"plain": 5, "ที่นี่ที่นั่น": 5, "नमस्ते": 4, "cafe\u0301": 4, "こんにちは": 10, "\u1112\u1161\u11ab": 2}
 

@@ -20,7 +20,7 @@ from nodes.balancer.demo_worker import Hold, Lookup, Order, Score
 from nodes.balancer.messages import Status
 from tests.live.running import Launched, eventually, eventually_in_loop, private_runtime, zactor
 from zactor import AsyncClient, Client, UserError
-from zactor.introspection.waiting_inputs import waits_for_others
+from zactor.system.introspection.waiting_inputs import waits_for_others
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.live.running import PATIENCE_S, Launched, command, eventually, tried, zactor
 from zactor import ActorFailed, ActorStopped, Client, Refused
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]
 

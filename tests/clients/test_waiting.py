@@ -10,9 +10,9 @@ import pytest
 from tests.clients.test_stops import TOPOLOGY, Begin, failure_of
 from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, processes_here
 from zactor import AsyncClient
-from zactor.home import address_books, book_signal
-from zactor.home.book_signal import BookSignal, BookSignalReceiver
 from zactor.launchers.control import Nodes, ask_launcher
+from zactor.live.home import address_books, book_signal
+from zactor.live.home.book_signal import BookSignal, BookSignalReceiver
 
 pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 

@@ -7,7 +7,7 @@ import pytest
 
 from zactor.clocks.clock import FOREVER_NS, SLEW_PPM, UNSYNCED, Clock, Interval, Lease, Steering
 from zactor.recording.values import extension, thaw
-from zactor.values import stored
+from zactor.values.storing import stored
 
 SECOND_NS = 1_000_000_000
 

@@ -15,7 +15,7 @@ from zactor.clocks.status import Status
 from zactor.clocks.steps import Step
 from zactor.errors import UserError
 from zactor.kernel.queries.inspection import early_warnings, inspect
-from zactor.live.health import LOOKS_MIN, HealthCheck
+from zactor.live.monitoring.health import LOOKS_MIN, HealthCheck
 from zactor.sim.heap import SECOND_NS, WALL_NS
 from zactor.sim.runner import plan_of, run
 from zactor.testing import Simulated

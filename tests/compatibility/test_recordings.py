@@ -13,7 +13,7 @@ from tests.live.running import unpack
 from zactor.cli.common import DIFFERS, OK
 from zactor.cli.main import run
 from zactor.cli.replaying import show_outcome
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.recording.file import HEAD_VERSION, Recording, read
 from zactor.version import VERSION
 

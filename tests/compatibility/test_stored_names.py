@@ -28,9 +28,9 @@ from zactor.stateful.durable.stored_errors import StoredError, error_from, store
 from zactor.stateful.introspection.step_functions import RealCall
 from zactor.stored_names import PRESENT_PATHS, STORED_PATHS, WRITTEN_PATHS, stored_name_of
 from zactor.topology.trial_reader import bound_tables
-from zactor.values.changes import are_current, classes_named_in, shapes_of
-from zactor.values.classes import class_named
-from zactor.values.stored import dumps, loads
+from zactor.values.storing.changes import are_current, classes_named_in, shapes_of
+from zactor.values.storing.stored import dumps, loads
+from zactor.values.types.classes import class_named
 
 HERE = Path(__file__).parent
 
@@ -64,14 +64,14 @@ def test_each_class_that_can_be_stored_and_each_public_function_has_a_row():
         if STORED_PATHS.keys().isdisjoint((each.__module__, f"{each.__module__}.{each.__qualname__.split('.')[0]}"))
     }
 
-    assert without_row == set(), "add these modules to zactor/stored_names/table.py"
+    assert without_row == set(), "add these modules to zactor/stored_names.py"
 
 
 def test_each_row_leads_to_a_module_or_a_class_of_its_own():
     places = {each.__name__ for each in own_modules()} | {"zactor.launchers.backup.sftp"}
     places |= {f"{kind.__module__}.{kind.__qualname__}" for kind in storable_classes()}
 
-    assert set(PRESENT_PATHS.values()) - places == set(), "edit these rows in zactor/stored_names/table.py"
+    assert set(PRESENT_PATHS.values()) - places == set(), "edit these rows in zactor/stored_names.py"
     assert len(STORED_PATHS) == len(PRESENT_PATHS), "two rows lead to one place: give rows to the classes instead"
 
 
@@ -162,7 +162,7 @@ def test_a_class_in_a_users_own_package_nodes_keeps_a_name_that_one_of_ours_had(
     (tmp_path / "nodes/__init__.py").touch()
     (tmp_path / "nodes/files/__init__.py").touch()
     (tmp_path / "nodes/files/folders.py").write_text("class Report: ...\n")
-    program = "from zactor.values.classes import class_named; print(class_named('nodes.files.folders', 'Report'))"
+    program = "from zactor.values.types.classes import class_named; print(class_named('nodes.files.folders', 'Report'))"
 
     assert run(program, tmp_path) == "<class 'nodes.files.folders.Report'>\n"
 

@@ -16,9 +16,9 @@ import msgspec
 from tests.conformance.stage import PATIENCE_S, Program
 from tests.live.running import eventually_in_loop, stopped
 from zactor.clients.blocking import AsyncClient
-from zactor.home.folders import Home
 from zactor.launchers.local import Engine, Handle, Local, OnExit, OnReport
 from zactor.launchers.run import Run, file_stem
+from zactor.live.home.folders import Home
 from zactor.live.process import Assignment
 from zactor.live.world import BookEntry
 from zactor.message import Message

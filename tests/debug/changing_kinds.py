@@ -6,7 +6,7 @@ import json
 import threading
 
 from zactor import Actor, Later, Message, Ref, Secret, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 
 
 class Pay(Message[int]):

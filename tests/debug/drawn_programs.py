@@ -12,7 +12,7 @@ from functools import partial
 from typing import NamedTuple
 
 from zactor import Actor, ActorStopped, Failure
-from zactor.debug.trace import Traces
+from zactor.debug.runs.trace import Traces
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Outside, Virtual

@@ -11,8 +11,8 @@ import msgspec
 from nodes.balancer.actor import Broker
 from zactor import Actor, Failure, Message, Refused, Secret, method, on
 from zactor.debug.request.reading import read_request
-from zactor.debug.sim_info import TrialNote
-from zactor.debug.trace import Traces
+from zactor.debug.runs.sim_info import TrialNote
+from zactor.debug.runs.trace import Traces
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Outside, Virtual

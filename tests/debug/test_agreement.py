@@ -12,11 +12,11 @@ from perfetto.protos.perfetto.trace.perfetto_trace_pb2 import Trace
 
 from tests.debug.drawn_failures import MS, WALL_NS, FailingRun
 from zactor.cli.commands.trace import trace, traces_of
-from zactor.debug.diagram_steps import steps_of, steps_of_request
+from zactor.debug.display.diagram_steps import steps_of, steps_of_request
 from zactor.debug.profile.gathering import ProfileReader
 from zactor.debug.request.folding import unfolded
 from zactor.debug.request.reading import read_request
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.view import perfetto

@@ -19,8 +19,8 @@ import pytest
 from tests.debug.test_replay import Add, Heard, Recorded, replay
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Ref, on
-from zactor.debug.replay import Replay
-from zactor.debug.whatif import WhatIf
+from zactor.debug.replays.replay import Replay
+from zactor.debug.replays.whatif import WhatIf
 from zactor.message import encode
 from zactor.recording.values import VALUE, NotRecordable, decode_entries, thaw
 

@@ -13,8 +13,8 @@ from zactor.debug.request.folding import folded, order_text
 from zactor.debug.request.listing import failed_ones, requests_in
 from zactor.debug.request.reading import read_request
 from zactor.debug.request.sentences import main_reasons, outcome_of, reason_text
-from zactor.debug.run import RunFolder
-from zactor.debug.trace import Traces
+from zactor.debug.runs.run import RunFolder
+from zactor.debug.runs.trace import Traces
 
 pytestmark = pytest.mark.costly
 

@@ -172,7 +172,7 @@ def printed(text):
 
 STACKS = printed("""\
 Current thread 0x01 (most recent call first):
-  File "/x/zactor/live/stalls.py", line 9 in _watch
+  File "/x/zactor/live/monitoring/stalls.py", line 9 in _watch
 
 Thread 0x02 (most recent call first):
   File "/app/shop.py", line 1 in validate

@@ -11,12 +11,12 @@ import pytest
 
 from tests.debug.test_trace import Recorded
 from zactor import Actor, Message, Ref, Refused, on
-from zactor.debug.log_fields import FieldDifference, FieldReport, LogFieldComparison
-from zactor.debug.replay import Replay
+from zactor.debug.replays.log_fields import FieldDifference, FieldReport, LogFieldComparison
+from zactor.debug.replays.replay import Replay
 from zactor.debug.request.reading import read_request
-from zactor.debug.run_message import RunMessage
-from zactor.debug.trace import Traces
-from zactor.live.logs import as_logged
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.trace import Traces
+from zactor.live.output.logs import as_logged
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 

@@ -21,17 +21,17 @@ import pydantic
 import pytest
 
 from zactor import Later, Ref, Secret, Table, UserError
-from zactor.debug import changes, differing
-from zactor.debug.attributes import StopCondition, nearest_paths, parse_path, value_at
-from zactor.debug.changes import ChangeFinder
-from zactor.debug.snapshot_texts import path_text, value_text
-from zactor.debug.snapshots import MISSING, Restorer
+from zactor.debug.changes import changes, differing
+from zactor.debug.changes.attributes import StopCondition, nearest_paths, parse_path, value_at
+from zactor.debug.changes.changes import ChangeFinder
+from zactor.debug.changes.snapshot_texts import path_text, value_text
+from zactor.debug.changes.snapshots import MISSING, Restorer
 from zactor.kernel.cell import Mail
 from zactor.recording.objects import Placeholder
 from zactor.recording.values import ElidedBytes
 from zactor.table import is_touched, table_of
-from zactor.values.secret import MARK, marked
-from zactor.values.stored import dumps
+from zactor.values.secrets.secret import MARK, marked
+from zactor.values.storing.stored import dumps
 
 
 @dataclass

@@ -24,27 +24,27 @@ from nodes.raft.members import Members
 from nodes.raft.messages import EntryType
 from zactor import Actor, Entry, Message, Refused, Replicated, Secret, SessionClient, on
 from zactor.cli.commands import lost, trace
-from zactor.debug.commands import NO_MACHINE, batch_commands, opened, paxos_commands, raft_commands
-from zactor.debug.dead_letters import DeadLetter
-from zactor.debug.diagram_steps import steps_of
-from zactor.debug.formatting import text_of_value
+from zactor.debug.display.commands import NO_MACHINE, batch_commands, opened, paxos_commands, raft_commands
+from zactor.debug.display.diagram_steps import steps_of
+from zactor.debug.display.formatting import text_of_value
 from zactor.debug.request.folding import folded
 from zactor.debug.request.listing import requests_in
 from zactor.debug.request.reading import read_request
-from zactor.debug.run import RunFolder
-from zactor.debug.trace import Traces
-from zactor.debug.where import WhereCondition
+from zactor.debug.runs.dead_letters import DeadLetter
+from zactor.debug.runs.run import RunFolder
+from zactor.debug.runs.trace import Traces
+from zactor.logs.reading.where import WhereCondition
 from zactor.message import encode, format_id
-from zactor.plugins import registry
 from zactor.recording.file import Mapped
 from zactor.recording.machines import shapes_of
 from zactor.recording.recorder import Recorder
-from zactor.replication import session_records
-from zactor.replication.batches import encode_records
-from zactor.replication.membership import KeptOut
+from zactor.replication.members.membership import KeptOut
 from zactor.replication.messages import Submit
+from zactor.replication.requests import session_records
+from zactor.replication.requests.batches import encode_records
 from zactor.sim.virtual import Virtual
 from zactor.topology.model import Instance
+from zactor.topology.plugins import registry
 
 
 class Pay(msgspec.Struct, array_like=True, tag=0):

@@ -13,8 +13,8 @@ from tests.view.test_request_data import part
 from zactor.cli.commands.diagram import diagram
 from zactor.cli.commands.trace import trace
 from zactor.debug.request.listing import requests_in
-from zactor.debug.run import RunFolder
-from zactor.debug.trace import Traces
+from zactor.debug.runs.run import RunFolder
+from zactor.debug.runs.trace import Traces
 from zactor.recording.file import read
 
 pytestmark = pytest.mark.costly

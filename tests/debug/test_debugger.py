@@ -6,7 +6,7 @@ import io
 import pdb
 import sys
 
-from zactor.debug.alone import break_at
+from zactor.debug.replays.alone import break_at
 
 
 def refuse():

@@ -16,7 +16,7 @@ from zactor.cli.commands.trace import trace
 from zactor.debug.request.listing import kinds_of, requests_in
 from zactor.debug.request.reading import read_request
 from zactor.debug.request.sentences import reason_text
-from zactor.debug.trace import Traces
+from zactor.debug.runs.trace import Traces
 from zactor.kernel.actors.turn_disk import TurnDisk
 from zactor.recording.file import read
 from zactor.world import Write

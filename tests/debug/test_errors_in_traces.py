@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from zactor import Actor, Refused, method
-from zactor.debug.formatting import decoded, error_in
-from zactor.debug.trace import Traces
-from zactor.debug.verdicts import MessageFacts, verdict_of
+from zactor.debug.display.formatting import decoded, error_in
+from zactor.debug.runs.trace import Traces
+from zactor.debug.runs.verdicts import MessageFacts, verdict_of
 from zactor.errors import ActorFailed, AskTimeout
 from zactor.kernel.addresses import NotServed, NotYet
 from zactor.kernel.caller import Caller

@@ -15,11 +15,11 @@ import pytest
 import structlog
 
 from zactor import Actor, Message, Ref, on
-from zactor.debug.runlog import RunLog, time_ns
 from zactor.live.world import Book, BookEntry, LiveWorld
-from zactor.sim.seen import ClientHistory
+from zactor.logs.reading.runlog import RunLog, time_ns
+from zactor.sim.results.seen import ClientHistory
 from zactor.testing import Stage
-from zactor.values.event_names import BY_USER, OWN_EVENTS, OWN_FIELDS, own_name, renamed
+from zactor.values.texts.event_names import BY_USER, OWN_EVENTS, OWN_FIELDS, own_name, renamed
 
 Write = Callable[[Actor, Any, dict[str, Any]], None]
 

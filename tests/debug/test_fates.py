@@ -10,11 +10,11 @@ import pytest
 
 from tests.debug.planted import Plan, PlantedRun, Work, Worker
 from zactor.debug.crashes import Reports
-from zactor.debug.diagram_steps import steps_of
+from zactor.debug.display.diagram_steps import steps_of
 from zactor.debug.request.listing import failed_ones, requests_in
 from zactor.debug.request.running import running_at_end
 from zactor.debug.request.sentences import note_of
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 from zactor.errors import DiskFull
 from zactor.message import format_id
 

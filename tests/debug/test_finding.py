@@ -12,14 +12,14 @@ import pytest
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Message, Ref, on
 from zactor.cli.replaycode import Project
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
+from zactor.debug.replays.whatif import WhatIf
 from zactor.debug.request.tree import RequestTree
-from zactor.debug.requests import RequestMessages
-from zactor.debug.run import RunFolder
-from zactor.debug.trace import MISSES_MAX, Traces
-from zactor.debug.whatif import WhatIf
-from zactor.debug.where import WhereCondition
+from zactor.debug.runs.requests import RequestMessages
+from zactor.debug.runs.run import RunFolder
+from zactor.debug.runs.trace import MISSES_MAX, Traces
 from zactor.errors import UserError
+from zactor.logs.reading.where import WhereCondition
 from zactor.message import Opaque, format_id
 from zactor.recording.file import FORMAT, HEAD, Mapped, Recording, read
 from zactor.recording.recorder import Recorder

@@ -12,8 +12,8 @@ from zactor.debug.request import tree
 from zactor.debug.request.folding import CAUSES_SHOWN, folded, unfolded
 from zactor.debug.request.model import TracedRequest
 from zactor.debug.request.reading import read_request
-from zactor.debug.run_message import RunMessage
-from zactor.debug.trace import Traces
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.trace import Traces
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

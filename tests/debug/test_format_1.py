@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read
 

@@ -13,7 +13,7 @@ import structlog
 
 from zactor import Actor, ActorFailed, method
 from zactor.context import Log
-from zactor.debug.capture import chains
+from zactor.logs.capture import chains
 from zactor.testing import log_setting
 
 

@@ -11,11 +11,11 @@ import pytest
 from tests.debug import planted
 from tests.debug.planted import Plan, PlantedRun, Worker
 from zactor import method
-from zactor.debug import run_search
 from zactor.debug.request import tree, turns
 from zactor.debug.request.listing import requests_in
-from zactor.debug.runlog import log_since
-from zactor.debug.trace import Traces
+from zactor.debug.runs import run_search
+from zactor.debug.runs.trace import Traces
+from zactor.logs.reading.runlog import log_since
 from zactor.recording import scan, search
 from zactor.recording.file import Mapped
 

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from zactor.debug.dead_letters import Losses
+from zactor.debug.runs.dead_letters import Losses
 
 
 def letter(count: int, reason: str = "full", process: str = "a") -> dict[str, Any]:

@@ -11,7 +11,7 @@ import pytest
 from tests.cli.transcript import Place
 from zactor.cli.main import run as zactor
 from zactor.debug.request.listing import requests_in
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 
 pytestmark = pytest.mark.costly
 

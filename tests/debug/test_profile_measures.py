@@ -4,13 +4,13 @@ import itertools
 
 import pytest
 
-from zactor.debug.formatting import Contents
+from zactor.debug.display.formatting import Contents
 from zactor.debug.profile import messages, resources, signals
 from zactor.debug.profile.model import ProfileLine, ProfileSpan, RunProfile
 from zactor.debug.profile.screen import profile_lines
 from zactor.debug.profile.window import window_of
 from zactor.debug.request.model import DelayReason, PathPart
-from zactor.debug.run_message import RunMessage
+from zactor.debug.runs.run_message import RunMessage
 from zactor.kernel.formats.work import ActorActivity, PublicationReport, TimerReport
 from zactor.recording.vitals import AttributeLength, VitalSigns
 

@@ -14,7 +14,7 @@ import structlog
 
 from tests.support.core_alone import HAS_PLATFORM
 from zactor.actor import Actor, on
-from zactor.debug.replay import Replay, ReplayOutcome
+from zactor.debug.replays.replay import Replay, ReplayOutcome
 from zactor.errors import DiskFailed, DiskFull, UserError
 from zactor.message import Bulk, Message, Ref, encode
 from zactor.recording.extract import ActorExtract

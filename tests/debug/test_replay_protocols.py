@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import pytest
 
-from zactor.debug.alone import ReplayWorld
-from zactor.debug.replay import Replay
-from zactor.debug.surroundings import RecordedSurroundings
+from zactor.debug.replays.alone import ReplayWorld
+from zactor.debug.replays.replay import Replay
+from zactor.debug.replays.surroundings import RecordedSurroundings
 from zactor.kernel.delivery.surroundings import Surroundings
 from zactor.kernel.tap import Tap
 from zactor.world import World

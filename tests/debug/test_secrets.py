@@ -12,12 +12,12 @@ import pytest
 
 from tests.cli.transcript import Place
 from zactor import Message, Secret
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 from zactor.recording import file as recording
 from zactor.recording import tape
-from zactor.values.codec import decoder, encode, packed
-from zactor.values.secret import blanked
-from zactor.values.words import WrongValueError, to_json, typed
+from zactor.values.input.words import WrongValueError, to_json, typed
+from zactor.values.secrets.secret import blanked
+from zactor.values.wire.codec import decoder, encode, packed
 from zactor.view.parts import Parts
 
 WORD = "hunter2"

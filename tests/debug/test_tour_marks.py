@@ -11,9 +11,9 @@ import pytest
 
 from tests.cli.transcript import Place
 from tests.support.ports import free_port
-from zactor.debug.formatting import short_name
+from zactor.debug.display.formatting import short_name
 from zactor.debug.request.reading import read_request
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 
 pytestmark = pytest.mark.extra
 

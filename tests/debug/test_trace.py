@@ -12,9 +12,9 @@ import pytest
 from zactor.actor import Actor, on
 from zactor.debug.request.reading import read_request
 from zactor.debug.request.tree import RequestTree
-from zactor.debug.run_message import RunMessage
-from zactor.debug.trace import Traces
-from zactor.debug.verdicts import BAD_FATES
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.trace import Traces
+from zactor.debug.runs.verdicts import BAD_FATES
 from zactor.message import Message, Opaque, Ref, Refs
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder

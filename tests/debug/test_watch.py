@@ -15,16 +15,16 @@ from tests.debug import changing_kinds as kinds
 from tests.debug.changing_kinds import Fetch, Hold, Login, Pay, Score
 from tests.debug.recorded_actor import Recorded
 from zactor import Actor, Secret, Table, on
-from zactor.cli.change_texts import message_text
 from zactor.cli.main import run
-from zactor.debug.attributes import StopCondition
-from zactor.debug.change_texts import change_texts
-from zactor.debug.changes import Change
-from zactor.debug.replay import Replay
-from zactor.debug.snapshots import MISSING
-from zactor.debug.watch import ChangeWatch
-from zactor.plugins import registry
+from zactor.cli.output.change_texts import message_text
+from zactor.debug.changes.attributes import StopCondition
+from zactor.debug.changes.change_texts import change_texts
+from zactor.debug.changes.changes import Change
+from zactor.debug.changes.snapshots import MISSING
+from zactor.debug.replays.replay import Replay
+from zactor.debug.replays.watch import ChangeWatch
 from zactor.recording.file import read
+from zactor.topology.plugins import registry
 
 pytestmark = pytest.mark.costly
 

@@ -8,10 +8,10 @@ import pytest
 
 from tests.debug.planted import Plan, PlantedRun, Work, Worker
 from zactor.cli.commands.trace import trace
-from zactor.cli.waterfall import WaterfallText
-from zactor.debug.diagram_steps import steps_of_request
+from zactor.cli.output.waterfall import WaterfallText
+from zactor.debug.display.diagram_steps import steps_of_request
 from zactor.debug.request.folding import folded, shared_node, unfolded
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 from zactor.view.diagram import as_text
 
 

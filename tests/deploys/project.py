@@ -11,7 +11,7 @@ from typing import Any
 
 from tests.cli.transcript import TIMEOUT_S, Outcome, Place, forking
 from zactor import Client
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 
 
 class Project:

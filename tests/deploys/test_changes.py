@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from tests.launchers.story import instance, topology
+from zactor.deploys.rollout.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
 from zactor.errors import UserError
-from zactor.launchers.changes import VALUE_LENGTH_MAX, check_moves, differences, renumbered
 from zactor.message import CLIENT_NUMBER
 from zactor.topology.model import Host, Instance, NodeSpec, Process, Restart, Topology
 

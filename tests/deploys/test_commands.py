@@ -14,19 +14,19 @@ from zactor.cli.deploys import completing, deploying, partial, plan, returning
 from zactor.cli.deploys.deploying import Deploy
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.wanted import WantedRelease, of_store
+from zactor.deploys.checks import code_check
+from zactor.deploys.checks.code_check import NewCode
+from zactor.deploys.checks.new_code import CodeSurvey
+from zactor.deploys.checks.state_checks import ReturnVerdict
+from zactor.deploys.releases.gathering import PresentCode
+from zactor.deploys.releases.store import DONE, ReleaseStore
+from zactor.deploys.rollout.changes import NodeChange, differences
 from zactor.errors import Refused
-from zactor.home.folders import Home, LockFile
-from zactor.launchers.changes import NodeChange, differences
 from zactor.launchers.control import ChangePlan
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.store import DONE, ReleaseStore
+from zactor.live.home.folders import Home, LockFile
 from zactor.topology.facts import KindInterface
 from zactor.topology.model import with_code
-from zactor.upgrades import code_check
-from zactor.upgrades.code_check import NewCode
-from zactor.upgrades.new_code import CodeSurvey
-from zactor.upgrades.state_checks import ReturnVerdict
 
 OLD = with_code(built(node("a", 2, "b", copies=2), node("b", 2, copies=2)), "old")
 CHANGED = {"files": {"/nowhere/shop.py": 1}}

@@ -15,14 +15,14 @@ from zactor.cli.deploys.arguments import home_with_releases
 from zactor.cli.deploys.returning import as_stored, check_leftovers, is_return
 from zactor.cli.deploys.starting import prepare_launch
 from zactor.cli.deploys.wanted import WantedRelease, of_store
+from zactor.deploys.releases import dropped
+from zactor.deploys.releases.dropped import consents_of, with_dropped
+from zactor.deploys.releases.gathering import PresentCode
+from zactor.deploys.releases.kept_topology import changed_secrets, with_secrets, without_secrets
+from zactor.deploys.releases.store import DONE, FAILED, ReleaseStore, release_before
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home
-from zactor.launchers.releases import dropped
-from zactor.launchers.releases.dropped import consents_of, with_dropped
-from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.kept_topology import changed_secrets, with_secrets, without_secrets
-from zactor.launchers.releases.store import DONE, FAILED, ReleaseStore, release_before
 from zactor.launchers.state.memory import NO_CONSENT, Consent, Record, StateMemory, StatePlace, write_memory
+from zactor.live.home.folders import Home
 from zactor.topology.model import Env, Topology, with_code
 
 

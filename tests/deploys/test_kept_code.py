@@ -21,19 +21,20 @@ from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.deploys import arguments
+from zactor.deploys.checks.code_check import new_code_of
+from zactor.deploys.checks.reported_files import changed_files_of
+from zactor.deploys.code import kept_code, kept_imports, loaded_code, undeployed
+from zactor.deploys.code.kept_code import DamagedCode, KeptCode, archive_of
+from zactor.deploys.releases import gathering
+from zactor.deploys.releases.gathering import present_code
 from zactor.errors import Refused, UserError
-from zactor.launchers.releases import gathering
-from zactor.launchers.releases.gathering import present_code
 from zactor.launchers.remote import sources
-from zactor.plugins import kept_code, kept_imports, loaded_code, registry, undeployed
-from zactor.plugins.apart import apart, before_import
-from zactor.plugins.import_path import ImportPath
-from zactor.plugins.kept_code import DamagedCode, KeptCode, archive_of
+from zactor.telemetry.variables import SETUP
 from zactor.topology.imports import with_import_path
 from zactor.topology.model import Env, Topology
-from zactor.tracing.variables import SETUP
-from zactor.upgrades.code_check import new_code_of
-from zactor.upgrades.reported_files import changed_files_of
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.apart import apart, before_import
+from zactor.topology.plugins.import_path import ImportPath
 
 pytestmark = pytest.mark.costly
 
@@ -411,7 +412,7 @@ def failure_of(folder: Path, statement: str) -> list[str]:
     ],
 )
 def test_a_failed_import_says_that_its_file_is_not_deployed(tmp_path: Path, statement: str, file: str) -> None:
-    code = present_code(project(tmp_path, {"app.py": "", "plugins/__init__.py": ""})).code
+    code = present_code(project(tmp_path, {"app.py": "", "topology/plugins/__init__.py": ""})).code
     project(tmp_path, dict.fromkeys(["newer.py", "plugins/b.py", "fresh/__init__.py", "bare/part.py"], "WORD = 1"))
 
     with kept_code.viewing(code):

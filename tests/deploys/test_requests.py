@@ -20,24 +20,24 @@ from zactor.cli.deploys.arguments import UpFlags
 from zactor.cli.deploys.deploying import change
 from zactor.cli.deploys.starting import prepare_launch
 from zactor.cli.deploys.wanted import WantedRelease
+from zactor.deploys.checks import code_check
+from zactor.deploys.checks.code_check import LayoutVerdict, NewCode
+from zactor.deploys.checks.new_code import CodeSurvey
+from zactor.deploys.checks.state_checks import ReturnVerdict
+from zactor.deploys.code.kept_code import KeptCode, archive_of
+from zactor.deploys.releases import dropped
+from zactor.deploys.releases.dropped import with_dropped
+from zactor.deploys.releases.gathering import PresentCode
+from zactor.deploys.releases.store import DONE
+from zactor.deploys.rollout.changes import NodeChange
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, Late, LockFile
 from zactor.kernel.actors.stopping import POSTPONED, UNFINISHED
-from zactor.launchers.changes import NodeChange
 from zactor.launchers.control import Apply, Nodes, UseCode
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.releases import dropped
-from zactor.launchers.releases.dropped import with_dropped
-from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.store import DONE
 from zactor.launchers.state.memory import Consent
-from zactor.plugins.kept_code import KeptCode, archive_of
+from zactor.live.home.folders import Home, Late, LockFile
 from zactor.topology.facts import KindInterface
 from zactor.topology.model import Env, Topology, keeps_code, with_code
-from zactor.upgrades import code_check
-from zactor.upgrades.code_check import LayoutVerdict, NewCode
-from zactor.upgrades.new_code import CodeSurvey
-from zactor.upgrades.state_checks import ReturnVerdict
 
 LOCK = LockFile(1, "r", "t", "/t/t.yaml")
 FLAGS = UpFlags(Path("t.yaml"), Consent(), (), 1, None, 0, is_whole=True, is_dry=False, yes=False, hold=False)
@@ -63,7 +63,7 @@ class Commands(Played):
         self.new: dict[str, KindInterface] = {}
         self.reloads: list[NodeChange] = []
         self.present = PresentCode(CODE)
-        patch.setattr("zactor.home.locks.ATTEMPTS", 1)
+        patch.setattr("zactor.live.home.locks.ATTEMPTS", 1)
         patch.setattr(releasing, "ask_launcher", self._ask)
         patch.setattr(plain, "hide_overrides", lambda: None)
         for module in (plain, plain_up):

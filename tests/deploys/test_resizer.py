@@ -8,7 +8,7 @@ from tests.launchers.keeping import Operator, kinds, story
 from zactor.cli.commands.save import restore, save
 from zactor.errors import UserError
 from zactor.launchers.state.memory import read_memory
-from zactor.replication.resizing import ResizeVerdict, decide
+from zactor.replication.members.resizing import ResizeVerdict, decide
 
 pytestmark = pytest.mark.costly
 

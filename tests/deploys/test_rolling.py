@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from tests.launchers.story import life
 from tests.launchers.virtual_runs import EVENTS, HOSTS, SCRIPT, VirtualRun, built, node, now_s, virtual
+from zactor.deploys.rollout.resizer import STOPPED, Resizer
+from zactor.deploys.rollout.rolling import to_empty
 from zactor.errors import Refused, Unhandled, UserError
-from zactor.launchers.resizer import STOPPED, Resizer
-from zactor.launchers.rolling import to_empty
-from zactor.replication.resizing import LetGo, MayGo, PeerStanding, ResizeVerdict
+from zactor.replication.members.resizing import LetGo, MayGo, PeerStanding, ResizeVerdict
 from zactor.topology.model import READ_LOG, Host, Topology
 from zactor.topology.resizes import Resize
 

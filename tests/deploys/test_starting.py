@@ -21,18 +21,18 @@ from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.returning import is_return
 from zactor.cli.deploys.starting import after_takeover, check_stored, prepare_launch
 from zactor.cli.deploys.wanted import WantedRelease, of_store
+from zactor.deploys.checks.state_checks import ReturnVerdict
+from zactor.deploys.code.kept_code import KeptCode, archive_of
+from zactor.deploys.releases.dropped import with_dropped
+from zactor.deploys.releases.gathering import PresentCode
+from zactor.deploys.releases.running import LaunchRelease, checksum_of_file
+from zactor.deploys.releases.store import DONE, FAILED, HALFWAY, ReleaseStore
+from zactor.deploys.rollout.changes import NodeChange
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, LockFile
 from zactor.launchers.backup.hold import is_held
-from zactor.launchers.changes import NodeChange
-from zactor.launchers.releases.dropped import with_dropped
-from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.running import LaunchRelease, checksum_of_file
-from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, ReleaseStore
 from zactor.launchers.state.memory import Consent
-from zactor.plugins.kept_code import KeptCode, archive_of
+from zactor.live.home.folders import Home, LockFile
 from zactor.topology.model import Topology, keeps_code, with_code
-from zactor.upgrades.state_checks import ReturnVerdict
 
 PLAIN = built(node("a"))
 SHARDED = built(node("a", 2, copies=2), node("b", durable=1), node("plain"))
@@ -72,7 +72,7 @@ class History:
 @pytest.fixture
 def history(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> History:
     monkeypatch.setattr("os.fsync", lambda _handle: None)
-    monkeypatch.setattr("zactor.home.locks.ATTEMPTS", 1)
+    monkeypatch.setattr("zactor.live.home.locks.ATTEMPTS", 1)
     return History(tmp_path)
 
 
@@ -220,7 +220,7 @@ class Checks:
 def checks(monkeypatch: pytest.MonkeyPatch) -> Checks:
     checks = Checks()
     monkeypatch.setattr(returning, "state_checks", lambda: checks)
-    monkeypatch.setattr("zactor.upgrades.state_checks.state_checks", lambda: checks)
+    monkeypatch.setattr("zactor.deploys.checks.state_checks.state_checks", lambda: checks)
     return checks
 
 

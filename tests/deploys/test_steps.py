@@ -7,10 +7,10 @@ import random
 from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import HOSTS, built, node
-from zactor.launchers.changes import differences
+from zactor.deploys.checks.deploy_steps import DeploySteps, UnknownMessage, steps_of
+from zactor.deploys.rollout.changes import differences
 from zactor.topology.facts import KindInterface
 from zactor.topology.model import Reload, Topics, Topology
-from zactor.upgrades.deploy_steps import DeploySteps, UnknownMessage, steps_of
 
 IDLE = KindInterface(())
 SENDS = KindInterface((), {"to": ("M",)})

@@ -11,18 +11,18 @@ from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import built, node
 from tests.support.user_modules import forgotten_afterwards
+from zactor.deploys.checks.late_modules import late_syntax_errors, removed_modules
+from zactor.deploys.checks.new_code import CodeSurvey
+from zactor.deploys.code.kept_code import KeptCode, archive_of
+from zactor.deploys.releases import store as stores
+from zactor.deploys.releases.dropped import with_dropped, with_dropped_of
+from zactor.deploys.releases.kept_topology import with_secrets, without_secrets
+from zactor.deploys.releases.store import DONE, FAILED, HALFWAY, IN_PROGRESS, ReleaseStore, release_before
 from zactor.errors import UserError
-from zactor.home.folders import Home, Late
-from zactor.launchers.releases import store as stores
-from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
-from zactor.launchers.releases.kept_topology import with_secrets, without_secrets
-from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, IN_PROGRESS, ReleaseStore, release_before
-from zactor.plugins.kept_code import KeptCode, archive_of
+from zactor.live.home.folders import Home, Late
 from zactor.topology import read
 from zactor.topology.model import Env, Topology, with_code
-from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
-from zactor.upgrades.new_code import CodeSurvey
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 
 PLAIN = built(node("a"))
 
@@ -30,7 +30,7 @@ PLAIN = built(node("a"))
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ReleaseStore:
     monkeypatch.setattr("os.fsync", lambda _handle: None)
-    monkeypatch.setattr("zactor.home.locks.ATTEMPTS", 1)
+    monkeypatch.setattr("zactor.live.home.locks.ATTEMPTS", 1)
     return ReleaseStore(Home(tmp_path / "t", "t"), print)
 
 

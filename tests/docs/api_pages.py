@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from tests.docs.api_source import SourceEntry, entries, members_of
 from zactor.cli.api import ALIASES, FIELDS, summary
-from zactor.cli.markdown import slug
+from zactor.cli.output.markdown import slug
 
 _LISTS = {"Args:": "Arguments:", "Raises:": "Raises:", "Attributes:": "Attributes:"}
 """The parts of a docstring that have an item for each name, and their titles."""

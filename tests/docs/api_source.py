@@ -17,8 +17,8 @@ from typing import Literal, TypeAlias
 import msgspec
 
 import zactor
+from zactor import seams
 from zactor.cli.api import PUBLIC_MODULES
-from zactor.seams import shipped
 
 RESULTS = {
     "zactor": {
@@ -101,7 +101,7 @@ def _path(module: str) -> Path:
 
 @functools.cache
 def _scope(module: str) -> dict[str, list[_Statement]]:
-    if any(module.startswith(f"{plugin}.") and not _path(plugin).exists() for plugin in shipped.PLUGINS):
+    if any(module.startswith(f"{plugin}.") and not _path(plugin).exists() for plugin in seams.PLUGINS):
         return {}  # this installation has the core alone
     return _bindings(ast.parse(_path(module).read_bytes()).body)
 

@@ -24,7 +24,7 @@ from tests.docs.pages import DOCS, page_of
 from zactor.cli import common
 from zactor.cli.api import PUBLIC_MODULES
 from zactor.cli.main import app
-from zactor.cli.markdown import slug
+from zactor.cli.output.markdown import slug
 from zactor.topology import model, schema, trials
 from zactor.units import DURATION_FORMS, format_duration
 

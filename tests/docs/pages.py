@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from zactor.cli.markdown import sections_of, slug
+from zactor.cli.output.markdown import sections_of, slug
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "zactor" / "docs"

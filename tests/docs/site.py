@@ -33,7 +33,7 @@ extensions = ["myst_parser"]
 html_theme = "furo"
 html_copy_source = html_show_copyright = html_show_sphinx = html_use_index = False
 myst_heading_anchors = 6
-myst_heading_slug_func = "zactor.cli.markdown.slug"
+myst_heading_slug_func = "zactor.cli.output.markdown.slug"
 highlight_language = "text"
 
 

@@ -9,11 +9,12 @@ from collections import Counter
 import pytest
 
 from tests.docs.pages import PAGES, ROOT
-from zactor.cli.markdown import parted, plain, unlinked
+from zactor.cli.output.markdown import parted, plain, unlinked
 
 pytestmark = pytest.mark.costly
 
-TEXTS = sorted({*PAGES, *ROOT.glob("nodes/*/*.md"), *ROOT.glob("zactor/*/README.md"), ROOT / "zactor/README.md"})
+INNER = (ROOT / f"zactor/{each}README.md" for each in ("", "replication/machines/", "system/introspection/"))
+TEXTS = sorted({*PAGES, *ROOT.glob("nodes/*/*.md"), *ROOT.glob("zactor/*/README.md"), *INNER})
 
 ONCE = {
     r"(at most|above|than|up to|envelope \||message \||body of) 8 MiB(?! (are|with))": "limits.md",

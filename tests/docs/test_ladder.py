@@ -14,7 +14,7 @@ from tests.cli.transcript import Place
 from tests.docs.pages import LADDER, Example, examples, links, page_of
 from tests.docs.reader import Reader, edit, fits
 from zactor.cli.commands.help import found
-from zactor.cli.markdown import plain
+from zactor.cli.output.markdown import plain
 
 pytestmark = pytest.mark.costly
 

@@ -103,7 +103,7 @@ def test_the_guide_on_libraries_finds_the_faulty_line_of_pysyncobj(checkout: Pla
 
 @pytest.mark.extra
 def test_the_guide_on_asyncio_finds_the_faulty_lines_of_kademlia(checkout: Place) -> None:
-    """tests/asyncio_actor/test_libraries.py tries the repair."""
+    """tests/sim/asyncio_actor/test_libraries.py tries the repair."""
     packages = shutil.copytree(installed_group("kademlia"), checkout.base / "site-packages")
     checkout.environment["PYTHONPATH"] = str(packages)
 

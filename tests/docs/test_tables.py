@@ -21,7 +21,7 @@ from zactor.errors import Failure, Refused
 from zactor.kernel.asking.jobs import FAILED
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.supervision import SECOND_NS, Supervision
-from zactor.values.words import typed
+from zactor.values.input.words import typed
 
 KERNEL = DOCS.parent / "kernel"
 

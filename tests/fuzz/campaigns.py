@@ -13,11 +13,11 @@ import msgspec
 
 from tests.support.invariants import BrokenInvariant, checking
 from tests.support.mutants import ROOT, Mutant
-from zactor.plugins import registry
 from zactor.sim import runner
 from zactor.sim.bounds import tiny
 from zactor.sim.runner import SeedResult
 from zactor.sim.search.seed import search
+from zactor.topology.plugins import registry
 from zactor.topology.read import load
 
 EXPLORED_STATES = (10_000, 100_000, 2_000_000)

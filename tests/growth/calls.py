@@ -16,7 +16,7 @@ from nodes.kv import KvClient, Lock, load
 from nodes.kv.operations import prefix_end
 from tests.growth.measuring import FLAT, LINEAR, Growth, Row, Scene
 from zactor import Actor, AsyncClient, Message, Ref, Stream, Topic, Workflow, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.recording.file import Mapped, Recording, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

@@ -21,7 +21,7 @@ from tests.growth.measuring import FLAT, LINEAR, Cost, Growth, Meter, Row, Scene
 from tests.support.ports import free_port
 from zactor.errors import UserError
 from zactor.judges import History
-from zactor.live.logs import Lines
+from zactor.live.output.logs import Lines
 
 KINDS = Path(__file__).with_name("kinds.py")
 

@@ -13,7 +13,7 @@ from tests.docs.pages import page_of
 from tests.hosts.lab import PATIENCE_S, ROOT, Lab, lab, missing
 from tests.hosts.topologies import store_on
 from tests.live.running import eventually
-from zactor.replication.identity import node_of
+from zactor.replication.members.identity import node_of
 
 pytestmark = [pytest.mark.extra, pytest.mark.skipif(missing() != "", reason=missing())]
 

@@ -31,7 +31,7 @@ from zactor.judges.models import Register
 from zactor.judges.transactions import graph
 from zactor.judges.transactions.graph import HUB, PrecedenceGraph, components
 from zactor.judges.verdict import lines
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 ANOMALIES = [
     # the history, the weakest level that forbids it, and the name

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from zactor import Actor
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 EXAMPLES = Path(__file__).parents[2] / "configs/trials"
 Reader = registry.find("./counting.py:Reader", EXAMPLES)

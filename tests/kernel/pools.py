@@ -8,7 +8,7 @@ from typing import Any
 from tests.kernel.balance import assert_all_balanced
 from zactor.actor import Actor, on
 from zactor.context import Later
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import Cancelled, Failure, Refused
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Opaque, Ref

@@ -28,7 +28,7 @@ from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX
 from zactor.kernel.scheduler import Kernel
 from zactor.message import MESSAGE_SIZE_MAX, Envelope, Message, Ref, format_id
 from zactor.sim.virtual import Outside, Virtual
-from zactor.values.bulk import BULK_BYTES_MAX
+from zactor.values.wire.bulk import BULK_BYTES_MAX
 
 MILLISECOND_NS = 1_000_000
 

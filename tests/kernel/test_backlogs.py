@@ -14,7 +14,7 @@ from nodes.balancer import Broker
 from tests.kernel.balance import assert_balanced
 from tests.support.core_alone import HAS_PLATFORM, KEYED
 from zactor import Actor, ConnectionLost, Message, Ref, Stream, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.kernel.cell import NOTHING, Mail
 from zactor.kernel.connections.lane import EMPTY, ClosedFrame
 from zactor.kernel.connections.link import PeerLink

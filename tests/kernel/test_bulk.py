@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.kernel.balance import assert_all_balanced, assert_balanced
 from tests.kernel.basics import front_and_back
 from zactor.actor import Actor, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import ActorFailed, TooLarge, Unhandled
 from zactor.kernel.connections.lane import FrameBuilder, frame
 from zactor.kernel.formats.wire import BULK, CONTROL, LETTER_BYTES, split
@@ -23,7 +23,7 @@ from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim import virtual as virtual_world
 from zactor.sim.virtual import LATENCY_NS, Virtual
-from zactor.values.bulk import BULK_BYTES_MAX
+from zactor.values.wire.bulk import BULK_BYTES_MAX
 
 MEBIBYTE = 1 << 20
 

@@ -9,9 +9,9 @@ import msgspec
 import pytest
 
 from zactor import Actor, Message, Opaque, Ref, Secret, Topic, UserError, on
-from zactor.contracts.model import GetContract, RenderOutput, WireValue
 from zactor.errors import ActorStopped, Forbidden, Refused
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.contracts.model import GetContract, RenderOutput, WireValue
 from zactor.kernel.queries.describing import Describe, Encoded, Show, Write, controls
 from zactor.kernel.queries.descriptions import FieldArgument, ShownAnswer, built, described
 from zactor.message import answer_decoder, decoder, encode

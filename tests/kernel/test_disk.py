@@ -13,7 +13,7 @@ from zactor.errors import ActorFailed, DiskFailed, DiskFull
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message, Ref
 from zactor.sim.disk import MemoryDisk
-from zactor.sim.escapes import SimulationEscape
+from zactor.sim.guards.escapes import SimulationEscape
 from zactor.sim.virtual import DISK_NS, SYNC_NS, Virtual
 from zactor.supervision import Supervision
 from zactor.world import Operation, Sync

@@ -11,7 +11,7 @@ import pytest
 
 from zactor import Actor, AskTimeout, Duration, Message, Ref, Supervision, on
 from zactor.actor import assemble
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

@@ -12,7 +12,7 @@ import pytest
 from tests.live.lone_process import as_before, reports_of  # noqa: F401 - a fixture
 from tests.live.running import PATIENCE_S
 from zactor.actor import Actor, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import DiskFailed
 from zactor.kernel.scheduler import Kernel
 from zactor.live.book import Book, BookEntry
@@ -221,7 +221,7 @@ def broken_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_handle: int) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
-    monkeypatch.setattr("zactor.live.disk.sync_data", fail)
+    monkeypatch.setattr("zactor.live.state.disk.sync_data", fail)
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, LinkChanged, Message, Ref, Refs, link, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import ActorFailed
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder

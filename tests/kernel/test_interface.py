@@ -23,7 +23,7 @@ OWNERS = ("zactor/live/", "zactor/sim/", "zactor/recording/", "zactor/clients/",
 INSIDE = (
     "zactor/kernel/",
     *(f"zactor/{stem}.py" for stem in ("actor", "context", "declarations", "classes/handlers")),
-    *(f"zactor/debug/{stem}.py" for stem in ("replay", "alone", "surroundings", "whatif")),
+    *(f"zactor/debug/replays/{stem}.py" for stem in ("replay", "alone", "surroundings", "whatif")),
     "zactor/recording/timeline.py",
     "zactor/sim/holding.py",
     "zactor/sim/light/links.py",

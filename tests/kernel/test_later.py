@@ -11,7 +11,7 @@ from tests.kernel.balance import assert_all_balanced
 from tests.kernel.basics import Work
 from zactor.actor import Actor, on
 from zactor.context import Later
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import ActorFailed, Failure, Refused
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message, Opaque, Ref

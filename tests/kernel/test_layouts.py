@@ -15,7 +15,7 @@ import pytest
 from zactor.kernel.formats.layouts import Layout, LayoutMismatch, answer_layout, layout_of, misfit, reading, signed
 from zactor.kernel.versions import read_body
 from zactor.message import Bulk, Message, Opaque, Ref, encode, field
-from zactor.values.bulk import split
+from zactor.values.wire.bulk import split
 
 
 def version(_name: str = "Count", /, **fields: Any) -> Any:

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, ActorFailed, Message, Ref, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

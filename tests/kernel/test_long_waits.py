@@ -13,8 +13,8 @@ import pytest
 
 from zactor import Actor, ActorFailed, Duration, Message, Ref, on
 from zactor.units import LONG_S, NEVER_NS, WAIT_NS_MAX, Nanoseconds, to_ns, to_seconds
-from zactor.values import stored
-from zactor.values.codec import encoded, packed
+from zactor.values.storing import stored
+from zactor.values.wire.codec import encoded, packed
 
 
 class Go(Message[None]):

@@ -19,7 +19,7 @@ from typing_extensions import TypeAliasType, TypedDict
 
 from tests.kernel.test_layouts import read, version
 from zactor import Bulk, Secret, field
-from zactor.debug.shown import same_value
+from zactor.debug.display.shown import same_value
 from zactor.kernel.formats.layouts import (
     LayoutMismatch,
     basic_mark,
@@ -29,10 +29,10 @@ from zactor.kernel.formats.layouts import (
     reading,
     renamed_members,
 )
-from zactor.values.codec import encode
-from zactor.values.reading import LOOSE
-from zactor.values.renames import matched_names
-from zactor.values.stored import TAG
+from zactor.values.storing.renames import matched_names
+from zactor.values.storing.stored import TAG
+from zactor.values.wire.codec import encode
+from zactor.values.wire.reading import LOOSE
 
 
 def members(names: Any, base: Any = enum.Enum) -> Any:

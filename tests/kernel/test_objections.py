@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor.home import client_keys
 from zactor.kernel.addresses import ASKED, INSPECTED, READ_FEED, SENT, WAITING, WhoLeads
 from zactor.kernel.connections.rights import RIGHTS, Rights
 from zactor.kernel.formats.wire import FIRST, TOLD, Asked, Letter
+from zactor.live.home import client_keys
 from zactor.message import BUILT_IN, CLIENT_NUMBER, first_id
 
 ALL = {"ask", "tell", "watch", "erase", "query", "work"}

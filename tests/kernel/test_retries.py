@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from zactor import Actor, ActorFailed, Failure, Message, Ref, Refused, method, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import ActorStopped, AskCancelled, AskTimeout, NotBegun, TooLarge
 from zactor.kernel.asking.retries import AskRetries
 from zactor.message import MESSAGE_SIZE_MAX

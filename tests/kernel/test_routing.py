@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from zactor import Actor, ActorStopped, Down, Message, Ref, UserError, on
+from zactor import Actor, ActorStopped, Down, Message, Ref, UserError, on, seams
 from zactor.clients import aio, run_calls
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.asking import routing
 from zactor.kernel.formats.wire import Letter
-from zactor.seams import shipped
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 from zactor.sim.virtual import Virtual
 from zactor.testing import probe
 
@@ -28,9 +27,9 @@ class Worker(Actor):
 @pytest.fixture
 def workers(virtual, monkeypatch):
     """A stage with two replicas of a plain node, in an installation without the platform."""
-    monkeypatch.setattr(shipped, "PLUGINS", ("zactor.deleted",))
-    seams = {routing: "ROUTERS", aio: "CLIENT_CALLS", run_calls: "RUN_MESSAGES", probe: "PROBE_ASKS"}
-    for module, name in seams.items():
+    monkeypatch.setattr(seams, "PLUGINS", ("zactor.deleted",))
+    asked = {routing: "ROUTERS", aio: "CLIENT_CALLS", run_calls: "RUN_MESSAGES", probe: "PROBE_ASKS"}
+    for module, name in asked.items():
         monkeypatch.setattr(module, name, Seam(getattr(module, name).name))
     virtual.add("workers/0", Worker)
     virtual.add("workers/1", Worker)

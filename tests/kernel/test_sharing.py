@@ -39,15 +39,15 @@ from tests.kernel.large import (
 from tests.kernel.raw import welcomed_client
 from tests.support.arrays import unguarded
 from zactor import ConnectionLost, Message, NotBegun
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.kernel.connections.fragments import content_of
 from zactor.kernel.connections.loans import SHARED, SharedHead
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.wire import BULK
 from zactor.kernel.scheduler import Kernel
-from zactor.live import block_pool
-from zactor.live.block_pool import BlockPool
-from zactor.live.shared_memory import BorrowedBlocks
+from zactor.live.net import block_pool
+from zactor.live.net.block_pool import BlockPool
+from zactor.live.net.shared_memory import BorrowedBlocks
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, ActorStopped, Message, Ref, Refs, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.kernel.actors.stopping import waves
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder

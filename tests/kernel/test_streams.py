@@ -14,7 +14,7 @@ from zactor.actor import Actor, on
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, Cancelled, Failure, Refused, Unhandled
 from zactor.kernel.streaming.stream_parts import WINDOW_BYTES, WINDOW_ITEMS
 from zactor.message import MESSAGE_SIZE_MAX, Bulk, Message, Ref, Stream
-from zactor.sim.escapes import SimulationEscape
+from zactor.sim.guards.escapes import SimulationEscape
 from zactor.testing import Stage
 
 

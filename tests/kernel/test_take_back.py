@@ -10,7 +10,7 @@ import pytest
 from tests.kernel.balance import assert_all_balanced
 from tests.kernel.basics import Work
 from zactor.actor import Actor, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import Failure
 from zactor.message import Message, Ref
 from zactor.recording.file import MemoryRecording

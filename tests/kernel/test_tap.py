@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from tests.kernel.basics import Note, Postponed, Slow, Tick
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
-from zactor.debug.attributes import StopCondition
-from zactor.debug.replay import Replay, ReplayOutcome
-from zactor.debug.watch import ChangeWatch
+from zactor.debug.changes.attributes import StopCondition
+from zactor.debug.replays.replay import Replay, ReplayOutcome
+from zactor.debug.replays.watch import ChangeWatch
 from zactor.errors import AskCycle, Cancelled, Failure, Overloaded, Refused
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Envelope, Message, Ref

@@ -12,11 +12,11 @@ from tests.kernel.balance import assert_all_balanced, assert_balanced
 from tests.kernel.raw import RawClient
 from zactor import Actor, ActorFailed, Bulk, Message, Ref, Topic, UserError, on
 from zactor.actor import describe
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
+from zactor.deploys.rollout.changes import differences
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.scheduler import Kernel
 from zactor.kernel.topics import publishing
-from zactor.launchers.changes import differences
 from zactor.message import CLIENT_NUMBER, first_id
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
@@ -26,7 +26,7 @@ from zactor.topics import KEPT_BYTES, KEPT_MAX, Interest, Keep, RetainedMessages
 from zactor.topology import graph
 from zactor.topology.model import Topology
 from zactor.topology.read import read
-from zactor.values.codec import encoded
+from zactor.values.wire.codec import encoded
 
 pytestmark = pytest.mark.costly
 

@@ -15,7 +15,6 @@ import pytest
 from tests.launchers.story import life
 from tests.launchers.test_hosts import assigned
 from tests.launchers.virtual_runs import built, node, now_s, virtual
-from zactor.home.folders import AgentHome
 from zactor.kubernetes import pod as pod_module
 from zactor.kubernetes.inside import Inside, Keys
 from zactor.kubernetes.layout import IMPORT_S_MAX, in_pods
@@ -23,7 +22,8 @@ from zactor.kubernetes.pod import Pod
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote.protocol import AgentEvent
 from zactor.live.book import Book
-from zactor.live.pulse import PulseListener, PulseSender
+from zactor.live.home.folders import AgentHome
+from zactor.live.monitoring.pulse import PulseListener, PulseSender
 
 
 @pytest.fixture(autouse=True)

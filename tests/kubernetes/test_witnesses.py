@@ -13,16 +13,16 @@ import pytest
 
 from tests.launchers.virtual_hosts import Computer, computers
 from tests.launchers.virtual_runs import EVENTS, SCRIPT, built, node, now_s, settled, virtual
-from zactor.home.folders import Home
 from zactor.kernel.connections.rights import Rights
 from zactor.kubernetes.launcher import GATHER_S, PodRun
 from zactor.kubernetes.pod import drain
 from zactor.kubernetes.witnesses import WITNESS_S, WitnessedPods, released
 from zactor.launchers.remote.protocol import AgentMemory, ProcessRecord
 from zactor.live.book import Book, BookEntry
+from zactor.live.home.folders import Home
 from zactor.live.process import ProcessReport
-from zactor.live.stamps import Stamped
-from zactor.replication.resizing import ResizeVerdict
+from zactor.live.state.stamps import Stamped
+from zactor.replication.members.resizing import ResizeVerdict
 
 pytestmark = pytest.mark.costly
 

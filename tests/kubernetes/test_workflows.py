@@ -15,7 +15,7 @@ from tests.kubernetes.pods import needs_root, run_pods
 from zactor.kubernetes import checks
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.stateful.workflows.history import RUNNING, STARTED, STEP, RunCommand, RunHeader, RunTurn, stored
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
 
 pytestmark = [pytest.mark.platform, pytest.mark.extra]
 

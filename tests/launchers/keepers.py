@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import ClassVar
 
 from zactor import Actor, Message, Ref, UserError, link, on
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.storage.setbacks import clear_setback, read_setback
 
 

@@ -15,13 +15,13 @@ import pytest
 
 from zactor.clients.aio import AsyncClient
 from zactor.errors import ConnectionLost
-from zactor.home.folders import Home
 from zactor.launchers import launcher
 from zactor.launchers.inline import Inline
 from zactor.launchers.remote.engine import HostSurvey
 from zactor.launchers.state.memory import Consent
-from zactor.plugins import registry
+from zactor.live.home.folders import Home
 from zactor.topology.model import Topology
+from zactor.topology.plugins import registry
 from zactor.topology.read import read
 
 KEEPERS = str(Path(__file__).with_name("keepers.py"))

@@ -9,14 +9,14 @@ from typing import Any
 
 import msgspec
 
-from zactor.home.folders import Home
 from zactor.launchers import local
 from zactor.launchers.local import Handle, Last, OnExit, OnReport
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.run import Run
-from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
+from zactor.live.home.folders import Home
 from zactor.live.process import Assignment, ProcessReport
+from zactor.live.state.cow_snapshot import ImageStep
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Process, Restart, Topology
 

@@ -15,7 +15,7 @@ from tests.launchers.virtual_runs import built, node, settled, virtual
 from zactor.launchers.remote import engine
 from zactor.launchers.remote.protocol import PROTOCOL, AgentEvent, AgentHello, AgentState, ProcessRecord
 from zactor.live.process import ProcessReport
-from zactor.live.stamps import Stamped
+from zactor.live.state.stamps import Stamped
 
 pytestmark = pytest.mark.costly
 

@@ -13,13 +13,13 @@ import msgspec
 import pytest
 
 from tests.launchers.story import Story, instance, topology
+from zactor.deploys.rollout.changes import NodeChange
 from zactor.errors import UserError
-from zactor.home.folders import Late, Unreachable
 from zactor.launchers import control
-from zactor.launchers.changes import NodeChange
 from zactor.launchers.control import Apply, ChangePlan, Control, DownRequest, Nodes, Request, ask_launcher, chosen
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.processes import LOG
+from zactor.live.home.folders import Late, Unreachable
 
 KNOWN = ["greeter", "store/0", "store/1", "stork"]
 

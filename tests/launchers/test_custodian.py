@@ -13,16 +13,16 @@ from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import EVENTS, VirtualRun, built, node, virtual
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.launchers.state import custodian as custodian_module
 from zactor.launchers.state import files as files_module
 from zactor.launchers.state.custodian import StateCustodian, erase_on_hosts
 from zactor.launchers.state.files import ASIDE, MOVING, StateFiles, StateJob, note_for, states_in
 from zactor.launchers.state.memory import FORMAT, MEMORY, NO_CONSENT, Consent, Record, StatePlace, read_memory
 from zactor.launchers.state.plan import StatePlan
-from zactor.live.cow_snapshot import IMAGES
-from zactor.live.stamps import Stamped
-from zactor.live.statenote import prepare_folder, read_note
+from zactor.live.home.folders import Home
+from zactor.live.state.cow_snapshot import IMAGES
+from zactor.live.state.stamps import Stamped
+from zactor.live.state.statenote import prepare_folder, read_note
 from zactor.storage.setbacks import SETBACK, Setback
 from zactor.topology.model import Host, NodeSpec, Topology
 from zactor.topology.resizes import placed

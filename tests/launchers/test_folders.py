@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from zactor.errors import UserError
-from zactor.home import folders
-from zactor.home.discovery import running
-from zactor.home.folders import RUNS_KEPT, AlreadyRunning, Home, home_of, runtime_folder
-from zactor.live.statenote import prepare_folder
+from zactor.live.home import folders
+from zactor.live.home.discovery import running
+from zactor.live.home.folders import RUNS_KEPT, AlreadyRunning, Home, home_of, runtime_folder
+from zactor.live.state.statenote import prepare_folder
 from zactor.storage.atomic import write_whole
 from zactor.topology.model import Topology
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from tests.launchers.story import Story
-from zactor.home import runfiles
-from zactor.home.folders import Home
 from zactor.launchers import processes
+from zactor.live.home import runfiles
+from zactor.live.home.folders import Home
 from zactor.storage import atomic
 
 

@@ -13,13 +13,13 @@ from tests.launchers.test_custodian import CLUSTER, KIND, home_in, texts, write
 from tests.launchers.test_restores import request
 from tests.launchers.test_saves import NEW, OLD, home_with, kept
 from zactor.errors import UserError
-from zactor.home.folders import FIRST_FOLDER, AlreadyRunning
 from zactor.launchers.backup import transfer
 from zactor.launchers.backup.archive import Replacement
 from zactor.launchers.backup.transfer import Frames, LocalState, Remote, RemoteState, TransferRequest, serve
 from zactor.launchers.state.files import StateJob, note_for, states_in
-from zactor.live.cow_snapshot import IMAGES
-from zactor.live.stamps import STAMP
+from zactor.live.home.folders import FIRST_FOLDER, AlreadyRunning
+from zactor.live.state.cow_snapshot import IMAGES
+from zactor.live.state.stamps import STAMP
 from zactor.storage.setbacks import SETBACK
 
 RECEIVE = StateJob("receive", note=note_for("docs", KIND, CLUSTER))
@@ -28,8 +28,8 @@ RECEIVE = StateJob("receive", note=note_for("docs", KIND, CLUSTER))
 @pytest.fixture(autouse=True)
 def no_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.fsync", lambda _handle: None)
-    monkeypatch.setattr("zactor.live.disk.sync_data", lambda _handle: None)
-    monkeypatch.setattr("zactor.home.locks.ATTEMPT_S", 0)
+    monkeypatch.setattr("zactor.live.state.disk.sync_data", lambda _handle: None)
+    monkeypatch.setattr("zactor.live.home.locks.ATTEMPT_S", 0)
     for module in ("backup.archive", "state.files"):
         monkeypatch.setattr(f"zactor.launchers.{module}.sync_tree", lambda _folder: None)
 

@@ -12,16 +12,16 @@ import pytest
 
 from tests.launchers.story import PATIENCE_S, instance, topology
 from zactor.errors import UserError
-from zactor.home.folders import AgentHome
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote import connection, engine
 from zactor.launchers.remote.agent import Agent
 from zactor.launchers.remote.connection import AgentConnection
 from zactor.launchers.remote.engine import Hosts, RemoteProcess
 from zactor.launchers.remote.protocol import PROTOCOL, AgentCommand, AgentEvent, AgentHello, AgentWelcome
+from zactor.live.home.folders import AgentHome
 from zactor.live.process import Assignment
 from zactor.topology.model import Host, Instance
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 from zactor.version import VERSION
 
 GREET, MET = AgentHello(PROTOCOL, "t"), AgentWelcome(PROTOCOL, "1", VERSION, 0)

@@ -11,9 +11,9 @@ import typer
 from tests.launchers.keeping import PATIENCE_S, Operator, story
 from tests.launchers.test_state_shards import add, carts, restored, saved
 from zactor.cli.commands.save import save
-from zactor.home.folders import Late
 from zactor.launchers.backup import coordinator
 from zactor.launchers.backup.minorities import needed
+from zactor.live.home.folders import Late
 from zactor.live.process import NodeProcess
 from zactor.topology.read import read
 

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from tests.launchers.story import SLOW, Story, instance, life, pair, topology
+from zactor.deploys.rollout.changes import NodeChange
 from zactor.errors import UserError
-from zactor.launchers.changes import NodeChange
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.run import Busy
 from zactor.live.process import ProcessReport

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from zactor.debug.runlog import RunLog
 from zactor.launchers.local import PART_BYTES, Output
-from zactor.live.logs import OUTPUT_BYTES
+from zactor.live.output.logs import OUTPUT_BYTES
+from zactor.logs.reading.runlog import RunLog
 
 
 def texts(folder: Path) -> list[str]:

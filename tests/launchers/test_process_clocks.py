@@ -8,10 +8,10 @@ import pytest
 
 from tests.cli.transcript import Place
 from tests.docs.pages import ROOT
-from zactor.home.folders import Home
 from zactor.launchers.state.files import states_in
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, read_memory, write_memory
-from zactor.live.stamps import STAMP
+from zactor.live.home.folders import Home
+from zactor.live.state.stamps import STAMP
 
 
 @pytest.mark.parametrize(

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from tests.launchers.story import QUICK, life
 from tests.launchers.virtual_runs import EVENTS, HOSTS, VirtualRun, built, node, now_s, settled, virtual
-from zactor.home.folders import Late
 from zactor.kernel.actors.stopping import OWN_ENDS
 from zactor.kernel.connections.rights import Rights
 from zactor.launchers.local import HOST_LOST, Last
 from zactor.live.book import Book, BookEntry
+from zactor.live.home.folders import Late
 from zactor.live.process import ProcessReport
 from zactor.topology.model import Restart
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from zactor.home.address_books import BOOK
-from zactor.home.folders import REMOVED
-from zactor.home.runfiles import RunFiles
+from zactor.live.home.address_books import BOOK
+from zactor.live.home.folders import REMOVED
+from zactor.live.home.runfiles import RunFiles
 
 
 @pytest.mark.parametrize("removed", [None, f"runs/1/{BOOK}", "runs/1", "runs", ""])

@@ -17,14 +17,14 @@ from tests.launchers.virtual_runs import built, node
 from zactor.cli import takeover
 from zactor.cli.backups import losses, restoring, saving
 from zactor.errors import UserError
-from zactor.home.folders import CLUSTER
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, note_save, read_save, save_age_s
 from zactor.launchers.backup.forms import check_kinds
 from zactor.launchers.remote.engine import HostSurvey
 from zactor.launchers.state.files import StateFiles
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, read_memory, write_memory
-from zactor.live.cow_snapshot import SizedPieces
+from zactor.live.home.folders import CLUSTER
+from zactor.live.state.cow_snapshot import SizedPieces
 from zactor.storage.statefolder import STATE_FORMAT, STATE_NOTE, note_for
 
 GROUP = {"kind": "raft.peer", "repairs": True, "asked": True}

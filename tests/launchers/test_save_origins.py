@@ -15,12 +15,12 @@ from tests.launchers.virtual_runs import built, node
 from zactor.cli.backups import losses, restoring, saving
 from zactor.cli.backups.losses import uncovered
 from zactor.cli.common import say
+from zactor.deploys.releases.store import DONE, ReleaseStore
 from zactor.errors import UserError
-from zactor.home.folders import CLUSTER, Home
 from zactor.launchers.backup import archive
-from zactor.launchers.releases.store import DONE, ReleaseStore
 from zactor.launchers.state.files import FoundState, StateFiles, StateSurvey
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, write_memory
+from zactor.live.home.folders import CLUSTER, Home
 
 pytestmark = pytest.mark.costly
 

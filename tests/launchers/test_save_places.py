@@ -23,15 +23,15 @@ from tests.launchers.test_saves import NEW, OLD, home_with, kept
 from zactor.cli import main
 from zactor.cli.commands import save as commands
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home
-from zactor.home.scratch import SCRATCH, scratch_folder
 from zactor.launchers.backup import archive, places, transfer
 from zactor.launchers.backup.archive import save_age_s
 from zactor.launchers.backup.tarstream import unpack
-from zactor.live.cow_snapshot import SizedPieces
+from zactor.live.home.folders import Home
+from zactor.live.home.scratch import SCRATCH, scratch_folder
+from zactor.live.state.cow_snapshot import SizedPieces
 from zactor.storage import atomic
 from zactor.topology.read import read
-from zactor.values.urls import is_url, masked
+from zactor.values.secrets.urls import is_url, masked
 
 TOPOLOGY = "name: t\nnodes: {kv: {kind: raft.peer, replicas: 1, links: {peers: kv}, settings: {machine: kv.store}}}"
 FILES = NEW | {"b/" + "long" * 40: b"its name needs a header of its own"}

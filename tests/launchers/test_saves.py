@@ -15,7 +15,6 @@ import pytest
 
 from tests.launchers.story import instance, topology
 from zactor.errors import UserError
-from zactor.home.folders import AlreadyRunning, Home
 from zactor.launchers.backup import archive
 from zactor.launchers.backup.archive import (
     ABOUT,
@@ -29,7 +28,8 @@ from zactor.launchers.backup.archive import (
     new_save,
     read_save,
 )
-from zactor.live.cow_snapshot import Image
+from zactor.live.home.folders import AlreadyRunning, Home
+from zactor.live.state.cow_snapshot import Image
 
 pytestmark = pytest.mark.costly
 

@@ -11,7 +11,6 @@ import pytest
 
 from tests.launchers.virtual_runs import HOSTS, built, node
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.launchers.backup import forms, transfer
 from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.forms import check_kinds, memory_of
@@ -19,6 +18,7 @@ from zactor.launchers.state.exports import SYSTEMD, check_export, remember_expor
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace
 from zactor.launchers.state.plan import StatePlan, StateRefused, Wish, misfits, plan_state
+from zactor.live.home.folders import Home
 from zactor.topology.model import NodeSpec, Resources
 
 KIND = "hello.greeter"

@@ -19,10 +19,10 @@ from zactor.errors import UserError
 from zactor.launchers.state import custodian, files
 from zactor.launchers.state.memory import forget
 from zactor.launchers.state.plan import StateRefused
-from zactor.live.state_folders import check_sharding
-from zactor.plugins import registry
+from zactor.live.state.state_folders import check_sharding
 from zactor.stateful.durable import homefiles
 from zactor.stateful.entities import rows, shard_files
+from zactor.topology.plugins import registry
 from zactor.topology.read import read
 from zactor.topology.resizes import placed
 

@@ -11,10 +11,10 @@ import pytest
 
 from tests.launchers.story import SLOW, Story, instance, topology
 from zactor.errors import UserError
-from zactor.home.folders import Late
 from zactor.launchers.backup import coordinator as images
-from zactor.live.cow_snapshot import IMAGES, ImageStep
+from zactor.live.home.folders import Late
 from zactor.live.process import ProcessReport
+from zactor.live.state.cow_snapshot import IMAGES, ImageStep
 
 FULL_S = 20.0
 

@@ -13,8 +13,8 @@ from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.files import LEAVING, StateFiles, StateJob
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace, read_memory
 from zactor.launchers.state.plan import StatePlan
-from zactor.live.stamps import Stamped
-from zactor.live.statenote import read_note
+from zactor.live.state.stamps import Stamped
+from zactor.live.state.statenote import read_note
 from zactor.topology.resizes import placed
 
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.launchers.backup.transfer import Remote
 from zactor.launchers.remote.protocol import STATE_MODE
 from zactor.launchers.state.files import ASIDE, StateFiles, StateJob, note_for
-from zactor.live.statenote import prepare_folder
+from zactor.live.home.folders import Home
+from zactor.live.state.statenote import prepare_folder
 
 CLUSTER = "0123456789abcdef"
 NOTE = note_for("docs", "filer", CLUSTER)

@@ -15,8 +15,6 @@ from tests.launchers.story import life
 from tests.launchers.virtual_hosts import Computer, computers
 from tests.launchers.virtual_runs import built, node, now_s, settled, virtual
 from zactor.errors import UserError
-from zactor.home import client_keys
-from zactor.home.folders import Home
 from zactor.kernel.connections.rights import Rights
 from zactor.launchers.control import SOCKET, Admit, RevokeRequest, TakeImage
 from zactor.launchers.launcher import Launcher, occupied
@@ -24,6 +22,8 @@ from zactor.launchers.processes import LOG, StartFailed
 from zactor.launchers.remote.engine import Hosts, HostSurvey
 from zactor.launchers.remote.protocol import PROTOCOL, AgentWelcome, ProcessRecord
 from zactor.live.book import Book
+from zactor.live.home import client_keys
+from zactor.live.home.folders import Home
 from zactor.live.process import encode_line
 from zactor.system.sockets import reachable
 from zactor.topology.model import Restart, Topology

@@ -18,12 +18,12 @@ from hypothesis import strategies as st
 from nodes.hello import Greeter
 from tests.live.running import eventually
 from zactor import Actor
-from zactor.debug.event_text import text_of
 from zactor.launchers.terminal import node_output, writer
 from zactor.launchers.terminal.node_output import BURST_LINES, LineAllowance, LogTail
 from zactor.launchers.terminal.writer import TerminalWriter
-from zactor.live.logs import USER_MARK, Lines
+from zactor.live.output.logs import USER_MARK, Lines
 from zactor.live.world import BOTH, SHIPPED, USER, author_of, is_called_by_user
+from zactor.logs.reading.event_text import text_of
 from zactor.system import libc
 from zactor.system.folder_watch import FolderWatch
 from zactor.system.support import IS_LINUX

@@ -9,10 +9,10 @@ import pytest
 
 from tests.launchers.test_saves import NEW, OLD, home_with, kept
 from zactor.errors import UserError
-from zactor.home.folders import AgentHome, Home
 from zactor.launchers.backup.transfer import RemoteState, TransferRequest, places_of
 from zactor.launchers.remote.protocol import STATE_MODE
-from zactor.live.cow_snapshot import IMAGES
+from zactor.live.home.folders import AgentHome, Home
+from zactor.live.state.cow_snapshot import IMAGES
 from zactor.topology.model import Host, Instance, Process, Topology
 
 

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from tests.launchers.story import instance, topology
+from zactor import seams
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.launchers.backup.archive import head_of, new_save, read_save
 from zactor.launchers.backup.forms import SHARDED_SAVES, GivenSave, given_save
 from zactor.launchers.state.files import StateFiles, StateJob
-from zactor.live.statenote import prepare_folder
-from zactor.seams import shipped
+from zactor.live.home.folders import Home
+from zactor.live.state.statenote import prepare_folder
 from zactor.storage.durable_states import DURABLE_STATES
 from zactor.storage.statefolder import DURABLE
 
@@ -23,7 +23,7 @@ CLUSTER = "0123456789abcdef"
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Home:
     """A topology with the state of the plain node `docs`, in an installation without the platform."""
-    monkeypatch.setattr(shipped, "PLUGINS", ())
+    monkeypatch.setattr(seams, "PLUGINS", ())
     for seam in (DURABLE_STATES, SHARDED_SAVES):
         monkeypatch.setattr(seam, "_provider", None)
     home = Home(tmp_path / "t", "t")

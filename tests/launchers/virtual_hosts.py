@@ -13,9 +13,9 @@ import pytest
 
 from tests.launchers.story import Started
 from zactor.errors import UserError
-from zactor.home.folders import AgentHome
 from zactor.launchers.remote import agent, paths
 from zactor.launchers.remote.connection import Stream
+from zactor.live.home.folders import AgentHome
 from zactor.live.process import Command
 from zactor.topology.model import Host
 

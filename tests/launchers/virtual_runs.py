@@ -15,12 +15,12 @@ import pytest
 
 from tests.launchers.story import QUICK, Engine, Started, Story
 from tests.support.virtual_loop import VirtualLoop
+from zactor.deploys.rollout.resizer import Resizer
 from zactor.kernel.addresses import Sharding
 from zactor.launchers.crash_reports import Reporter
 from zactor.launchers.local import Last
-from zactor.launchers.resizer import Resizer
 from zactor.launchers.run import Run
-from zactor.replication.resizing import ResizeVerdict
+from zactor.replication.members.resizing import ResizeVerdict
 from zactor.topology.model import Host, Instance, NodeSpec, Process, Topology
 
 TEST_S_MAX = 3600.0

@@ -24,10 +24,10 @@ from typing import NoReturn
 
 from zactor.cli import main
 from zactor.launchers.forkserver import _adopt
-from zactor.live.commandline import show_command_line
+from zactor.live.interpreter.commandline import show_command_line
 from zactor.live.prepared import ROOM, STREAMS, _fork
-from zactor.plugins import registry
 from zactor.system.processes import Pidfd
+from zactor.topology.plugins import registry
 
 REQUEST_BYTES_MAX = 1 << 18
 

@@ -15,13 +15,13 @@ from tests.launchers.story import instance
 from tests.live.loops import run_checked
 from zactor.live.assignment import Assignment, ProcessReport
 from zactor.live.process import NodeProcess
-from zactor.values.secret import Secret
+from zactor.values.secrets.secret import Secret
 
 
 @pytest.fixture(autouse=True)
 def as_before(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """A process takes over some hooks of the interpreter. No disk is waited for, and no pause ends by itself."""
-    monkeypatch.setattr("zactor.live.disk.HELD_S", 600.0)
+    monkeypatch.setattr("zactor.live.state.disk.HELD_S", 600.0)
     monkeypatch.setattr("zactor.recording.file.FREE_BYTES_MIN", 0)
     for name in ("on_reveal", "masked"):
         monkeypatch.setattr(Secret, name, vars(Secret)[name])

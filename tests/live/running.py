@@ -28,9 +28,9 @@ import pytest
 
 from tests.live.commands import Commands, Started
 from zactor.clients.blocking import AsyncClient
-from zactor.home.folders import Home, LockFile
+from zactor.live.home.folders import Home, LockFile
 from zactor.live.world import Book
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from tests.kernel.large import mapped_blocks
 from tests.live.camera import CheckAll, Misbehave
 from tests.live.running import Launched, private_runtime
 from zactor import Failure
-from zactor.live.block_pool import POOL_BYTES
+from zactor.live.net.block_pool import POOL_BYTES
 
 ACTORS = Path(__file__).with_name("camera.py")
 VIEWERS = [f"{node}/{index}" for node in ("viewer", "writer") for index in range(3)]

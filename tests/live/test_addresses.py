@@ -18,11 +18,12 @@ from tests.live.test_sockets import Bare
 from tests.live.test_unauthenticated import is_shut, shake_hands
 from tests.support.ports import free_port
 from zactor.errors import UserError
-from zactor.live import http, port_sockets
+from zactor.live.monitoring import http
 from zactor.live.net import addresses, transport
 from zactor.live.net.addresses import to_listen
 from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.net.sockets import BESIDE
+from zactor.live.ports import port_sockets
 from zactor.live.process import NodeProcess
 from zactor.live.world import LiveWorld
 

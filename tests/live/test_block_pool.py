@@ -4,7 +4,7 @@ import mmap
 
 import pytest
 
-from zactor.live import block_pool, shared_memory
+from zactor.live.net import block_pool, shared_memory
 
 
 @pytest.mark.linux

@@ -8,7 +8,7 @@ import os
 import pytest
 
 from tests.live.loops import in_loop
-from zactor.live import disk as live_disk
+from zactor.live.state import disk as live_disk
 from zactor.world import Append, Read
 
 pytestmark = pytest.mark.live

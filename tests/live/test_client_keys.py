@@ -8,10 +8,10 @@ import pytest
 
 from tests.launchers.virtual_runs import built, node
 from zactor.errors import UserError
-from zactor.home import client_keys
-from zactor.home.client_keys import ADDRESSES_MAX, REVOKED_MAX, addresses_of, admitted, revoked
-from zactor.home.folders import Home
 from zactor.kernel.connections.rights import Rights
+from zactor.live.home import client_keys
+from zactor.live.home.client_keys import ADDRESSES_MAX, REVOKED_MAX, addresses_of, admitted, revoked
+from zactor.live.home.folders import Home
 from zactor.live.world import Book, BookEntry
 from zactor.topology.model import Host, Topology
 

@@ -15,9 +15,9 @@ from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
 from tests.live.test_disk import Rig, arbitrary, run
 from tests.live.test_disk import rig as rig
-from zactor.live import disk
-from zactor.live.cow_snapshot import IMAGES, Image, forget_all_images
-from zactor.live.disk import INLINE_BYTES
+from zactor.live.state import disk
+from zactor.live.state.cow_snapshot import IMAGES, Image, forget_all_images
+from zactor.live.state.disk import INLINE_BYTES
 from zactor.world import Append, Remove
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]

@@ -19,9 +19,9 @@ from tests.live.loops import in_loop, run_checked
 from tests.live.running import PATIENCE_S
 from zactor.context import Datagram, datagrams
 from zactor.errors import InterfaceDown
-from zactor.live import datagrams as live_datagrams
-from zactor.live.datagrams import LiveUdpPort
-from zactor.live.ports import Ports
+from zactor.live.ports import datagrams as live_datagrams
+from zactor.live.ports.datagrams import LiveUdpPort
+from zactor.live.ports.ports import Ports
 from zactor.system.machine import clocks, raw_ns
 from zactor.world import Hear, Listen
 

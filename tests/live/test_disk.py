@@ -20,7 +20,7 @@ import pytest
 from tests.live.loops import in_loop, run_checked
 from tests.live.running import eventually_in_loop
 from zactor.errors import DiskFailed, DiskFull
-from zactor.live.disk import INLINE_BYTES, OPEN_FILES, UNSYNCED_FILES, LiveDisk
+from zactor.live.state.disk import INLINE_BYTES, OPEN_FILES, UNSYNCED_FILES, LiveDisk
 from zactor.sim.disk import MemoryDisk
 from zactor.world import (
     Append,
@@ -45,7 +45,7 @@ FULL = """\
 import asyncio, resource, sys
 from pathlib import Path
 from zactor.errors import DiskFull
-from zactor.live.disk import LiveDisk
+from zactor.live.state.disk import LiveDisk
 from zactor.world import Append, Size, Write
 
 resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, 100_000))
@@ -256,7 +256,7 @@ async def test_nothing_waits_for_a_sync(rig: Rig, monkeypatch: pytest.MonkeyPatc
 @in_loop
 async def test_a_sync_makes_the_names_of_its_files_durable_and_does_so_once(rig, monkeypatch) -> None:
     folders: list[str] = []
-    monkeypatch.setattr("zactor.live.disk.sync", lambda path: folders.append(path.name))
+    monkeypatch.setattr("zactor.live.state.disk.sync", lambda path: folders.append(path.name))
     steps: list[list[str]] = []
     for operation in (
         Append("n", "a", b"x"),
@@ -292,7 +292,7 @@ def test_a_name_that_a_process_gave_before_it_ended_is_made_durable_by_the_next(
 
     run(tmp_path, lambda rig: rig.perform(Append("n", "a", b"x")))
     folders: list[str] = []
-    monkeypatch.setattr("zactor.live.disk.sync", lambda path: folders.append(path.name))
+    monkeypatch.setattr("zactor.live.state.disk.sync", lambda path: folders.append(path.name))
 
     run(tmp_path, write_and_sync)
 
@@ -442,7 +442,7 @@ async def test_a_sync_is_done_on_the_spot_while_the_disk_is_quick_and_in_a_threa
         clock[0] += takes_s[0]
 
     monkeypatch.setattr(os, "fdatasync", fdatasync)
-    monkeypatch.setattr("zactor.live.disk.monotonic", lambda: clock[0])
+    monkeypatch.setattr("zactor.live.state.disk.monotonic", lambda: clock[0])
     await rig.perform(Append("n", "file", b"1"))
     for seconds, pause_s in ((0.001, 0.01), (0.1, 0.01), (0.001, 9.0), (0.001, 1.1), (0.001, 0.01)):
         takes_s[0] = seconds

@@ -14,9 +14,9 @@ from tests.live.running import eventually_in_loop
 from tests.live.test_disk import Rig, run
 from tests.live.test_disk import rig as rig
 from zactor.errors import DiskFailed, DiskFull
-from zactor.live import cow_snapshot
-from zactor.live.cow_snapshot import IMAGES, FolderSnapshot, Image, forget_images
-from zactor.live.disk import (
+from zactor.live.state import cow_snapshot
+from zactor.live.state.cow_snapshot import IMAGES, FolderSnapshot, Image, forget_images
+from zactor.live.state.disk import (
     INLINE_BYTES,
     OPEN_FILES,
     REMEMBERED_S,
@@ -41,10 +41,10 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
         if contents[-1].startswith(b"!"):
             raise OSError(errno.EIO, "the disk has failed")
 
-    monkeypatch.setattr("zactor.live.disk.sync_data", sync_data)
-    monkeypatch.setattr("zactor.live.disk.sync", lambda _path: None)
-    monkeypatch.setattr("zactor.live.disk.monotonic", lambda: 1.0)
-    monkeypatch.setattr("zactor.live.disk.HELD_S", 600.0)
+    monkeypatch.setattr("zactor.live.state.disk.sync_data", sync_data)
+    monkeypatch.setattr("zactor.live.state.disk.sync", lambda _path: None)
+    monkeypatch.setattr("zactor.live.state.disk.monotonic", lambda: 1.0)
+    monkeypatch.setattr("zactor.live.state.disk.HELD_S", 600.0)
     return contents
 
 
@@ -158,14 +158,14 @@ async def test_a_sync_goes_on_after_a_file_that_fails_or_is_gone_and_reports_the
 
 @in_loop
 async def test_a_sync_of_a_folder_that_fails_is_a_failure(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.live.disk.sync", lambda _path: os.close(-1))
+    monkeypatch.setattr("zactor.live.state.disk.sync", lambda _path: os.close(-1))
     rig.begin(Append("n", "file", b"x"))
     assert isinstance(await rig.perform(Sync("n", ("file",))), DiskFailed)
 
 
 def test_a_file_that_is_closed_for_lack_of_handles_is_synced_and_the_next_sync_fails_for_it(tmp_path, monkeypatch):
-    monkeypatch.setattr("zactor.live.disk.OPEN_FILES", 1)
-    monkeypatch.setattr("zactor.live.disk.UNSYNCED_FILES", 2)
+    monkeypatch.setattr("zactor.live.state.disk.OPEN_FILES", 1)
+    monkeypatch.setattr("zactor.live.state.disk.UNSYNCED_FILES", 2)
     folder = LiveFolder(tmp_path, lambda: None)
     for name in ("!", "b", "c"):
         folder.perform(Append("n", name, name.encode()))
@@ -249,8 +249,8 @@ async def test_a_folder_that_is_first_used_during_a_snapshot_keeps_its_old_bytes
 
 
 def test_a_file_stays_open_until_its_sync_also_under_a_new_name(tmp_path: Path, monkeypatch, synced) -> None:
-    monkeypatch.setattr("zactor.live.disk.OPEN_FILES", 1)
-    monkeypatch.setattr("zactor.live.disk.UNSYNCED_FILES", 2)
+    monkeypatch.setattr("zactor.live.state.disk.OPEN_FILES", 1)
+    monkeypatch.setattr("zactor.live.state.disk.UNSYNCED_FILES", 2)
     folder = LiveFolder(tmp_path, lambda: None)
     folder.perform(Append("n", "old", b"renamed"))
     folder.perform(Rename("n", "old", "new"))

@@ -16,11 +16,11 @@ from tests.live.loops import in_loop
 from tests.live.running import PATIENCE_S, eventually_in_loop, kind, word
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import ActorFailed, AskTimeout, ConnectionLost, Failure
-from zactor.home.folders import Home
 from zactor.launchers.control import fault_of
 from zactor.launchers.local import Local
 from zactor.launchers.run import Run
 from zactor.live.faults import ProcessFault
+from zactor.live.home.folders import Home
 from zactor.live.world import LiveWorld
 from zactor.topology import read
 from zactor.world import Append, Size, Sync

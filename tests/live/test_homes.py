@@ -11,9 +11,10 @@ import msgspec
 import pytest
 
 from zactor.errors import UserError
-from zactor.home.address_books import BOOK, BookFile
-from zactor.home.discovery import find_running
-from zactor.home.folders import (
+from zactor.live.book import Book
+from zactor.live.home.address_books import BOOK, BookFile
+from zactor.live.home.discovery import find_running
+from zactor.live.home.folders import (
     CLUSTER,
     FIRST_FOLDER,
     RUNS_KEPT,
@@ -26,9 +27,8 @@ from zactor.home.folders import (
     NotRunning,
     is_private,
 )
-from zactor.home.locks import FileLock, content_if_held
-from zactor.live.book import Book
-from zactor.live.statenote import prepare_folder
+from zactor.live.home.locks import FileLock, content_if_held
+from zactor.live.state.statenote import prepare_folder
 from zactor.storage.atomic import write_whole
 from zactor.storage.statefolder import STATE_FORMAT, STATE_NOTE, StateNote
 
@@ -42,8 +42,8 @@ def homes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Homes]:
     monkeypatch.delenv("ZACTOR_DIR", raising=False)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("os.fsync", lambda _handle: None)
-    monkeypatch.setattr("zactor.live.disk.sync_data", lambda _handle: None)
-    monkeypatch.setattr("zactor.home.locks.ATTEMPT_S", 0)
+    monkeypatch.setattr("zactor.live.state.disk.sync_data", lambda _handle: None)
+    monkeypatch.setattr("zactor.live.home.locks.ATTEMPT_S", 0)
     made: list[Home] = []
 
     def make(name: str = "shop", kind: type[Home] = Home, place: str = "homes") -> Home:
@@ -151,7 +151,7 @@ def test_only_the_holder_of_the_lock_finishes_a_restore(homes: Homes, monkeypatc
     if not is_old_state_left:
         shutil.rmtree(first.state)
     synced = []
-    monkeypatch.setattr("zactor.home.folders.sync", lambda path: synced.append((path, first.restored.exists())))
+    monkeypatch.setattr("zactor.live.home.folders.sync", lambda path: synced.append((path, first.restored.exists())))
 
     second.acquire("next", "shop.yaml")
 

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from zactor.errors import UserError
-from zactor.home.keyfile import KeyHome, ReceivedBooks
+from zactor.live.home.keyfile import KeyHome, ReceivedBooks
 from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book, BookEntry
 
@@ -107,7 +107,7 @@ def test_a_client_gives_up_only_after_a_lasting_refusal_or_if_nobody_has_ever_an
     home: KeyHome, monkeypatch: pytest.MonkeyPatch, has_answered: bool, refusal: str, silent_s: float, says: str
 ) -> None:
     clock = SimpleNamespace(monotonic=lambda: 1000.0)
-    monkeypatch.setattr("zactor.home.keyfile.time", clock)
+    monkeypatch.setattr("zactor.live.home.keyfile.time", clock)
     told, answers = answered(home, *[book(1, "r", 5000)] * has_answered)
     told.look()
     answers.heard_s = 2000.0 if has_answered else 0.0

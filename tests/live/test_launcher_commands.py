@@ -13,9 +13,9 @@ from tests.launchers.test_local import assignment
 from tests.live.running import PATIENCE_S
 from zactor.live.assignment import CodePlace, Command, ProcessReport, encode_line
 from zactor.live.book import Book, BookEntry
-from zactor.live.cow_snapshot import ImageStep
+from zactor.live.interpreter.orphans import MARK
 from zactor.live.main import EXIT_FAILED, GRACE_S
-from zactor.live.orphans import MARK
+from zactor.live.state.cow_snapshot import ImageStep
 from zactor.system.exit_codes import EXIT_ENDED
 from zactor.topology.model import Restart
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.running import Launched, private_runtime, tried, zactor
-from zactor.values.masking import ERRORS_MAX
+from zactor.values.secrets.masking import ERRORS_MAX
 
 pytestmark = [pytest.mark.costly, pytest.mark.live]
 

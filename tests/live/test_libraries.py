@@ -14,7 +14,7 @@ import pytest
 
 from tests.cli.transcript import Place
 from zactor import ActorFailed, Client, Message
-from zactor.live.collector import COLLECT_AFTER, Collector
+from zactor.live.interpreter.collector import COLLECT_AFTER, Collector
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]
 

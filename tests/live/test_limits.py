@@ -17,7 +17,7 @@ from nodes.gateway.actor import Endpoint
 from tests.live.running import Launched, eventually, zactor
 from tests.nodes.gateway.serving import gateway, post, raw
 from zactor import ActorFailed, AsyncClient, Client, Overloaded
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 

@@ -10,7 +10,7 @@ import pytest
 from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
 from tests.support.ports import free_port
-from zactor.live.listeners import Listeners, borrowed
+from zactor.live.ports.listeners import Listeners, borrowed
 
 pytestmark = pytest.mark.live
 
@@ -37,13 +37,13 @@ async def test_replicas_share_a_port_and_other_nodes_do_not():
 async def test_a_restarted_node_gets_its_socket_again_and_a_borrower_beside_it_gets_another(monkeypatch) -> None:
     lender = Listeners()
     loans = [borrowed(lender.address, "127.0.0.1", 0, "api") for _ in range(4)]
-    monkeypatch.setattr("zactor.live.listeners.IS_LINUX", False)  # each system serves its loopback interface
+    monkeypatch.setattr("zactor.live.ports.listeners.IS_LINUX", False)  # each system serves its loopback interface
     async with loans[0] as first:
         address = first.getsockname()
     await eventually_in_loop(lambda: not any(each.borrowers_count for each in lender._kept.values()))
     async with loans[1] as again, loans[2] as beside:
         assert again.getsockname() == address != beside.getsockname()
-    monkeypatch.setattr("zactor.live.listeners.is_own_user", lambda _connection: False)
+    monkeypatch.setattr("zactor.live.ports.listeners.is_own_user", lambda _connection: False)
     with pytest.raises(ConnectionError):
         await loans[3].__aenter__()
     await lender.close()

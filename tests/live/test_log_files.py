@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
-from zactor.debug.runlog import OLDER, ROTATED
-from zactor.live.logs import DISPLACED, NEARLY_FULL, Lines
+from zactor.live.output.logs import DISPLACED, NEARLY_FULL, Lines
+from zactor.logs.reading.runlog import OLDER, ROTATED
 
 HELD = {"event": "messages_held", "at_most": 8}
 
 
 @pytest.fixture
 def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr("zactor.live.logs.FREE_BYTES_MIN", 0)
+    monkeypatch.setattr("zactor.live.output.logs.FREE_BYTES_MIN", 0)
     return tmp_path / "p.jsonl"
 
 
@@ -70,7 +70,7 @@ def test_a_log_pauses_on_a_nearly_full_disk_says_so_once_and_counts_the_lines(pa
     path.write_text(before)
     lines = Lines(path)
     with monkeypatch.context() as patch:
-        patch.setattr("zactor.live.logs.FREE_BYTES_MIN", 1 << 70)
+        patch.setattr("zactor.live.output.logs.FREE_BYTES_MIN", 1 << 70)
         log(lines, "a", "b", "c")
 
     lines.close()
@@ -91,8 +91,8 @@ def test_the_torn_line_of_a_killed_process_costs_the_next_one_no_event(path: Pat
 
 
 def test_an_unfinished_line_stays_one_event_through_short_writes_a_full_file_and_the_close(path, monkeypatch) -> None:
-    monkeypatch.setattr("zactor.live.logs.os", SimpleNamespace(**vars(os)))
-    monkeypatch.setattr("zactor.live.logs.os.write", lambda handle, part: os.write(handle, part[:9]))
+    monkeypatch.setattr("zactor.live.output.logs.os", SimpleNamespace(**vars(os)))
+    monkeypatch.setattr("zactor.live.output.logs.os.write", lambda handle, part: os.write(handle, part[:9]))
     lines = Lines(path, budget_bytes=20)
     for text in ("one ", "line"):
         lines.say({"node": "a", "level": "info", "hlc": 1}, text)

@@ -9,8 +9,8 @@ import msgspec
 import pydantic
 import pytest
 
-from zactor.values import masking
-from zactor.values.secret import BLANK, MARK, Secret
+from zactor.values.secrets import masking
+from zactor.values.secrets.secret import BLANK, MARK, Secret
 
 PASSWORD = "pa/ss \"wo\\rd'ä"
 

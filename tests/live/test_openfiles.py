@@ -36,7 +36,7 @@ nodes:
 BUSY = """\
 import asyncio, resource, sys
 resource.setrlimit(resource.RLIMIT_NOFILE, (512, 512))
-from zactor.live.ports import Ports
+from zactor.live.ports.ports import Ports
 from zactor.live.world import LiveWorld
 from zactor.world import Listen
 

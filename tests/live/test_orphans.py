@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from zactor.live import orphans
+from zactor.live.interpreter import orphans
 
 OURS = orphans.variable("ours")
 OTHER = orphans.variable("other")

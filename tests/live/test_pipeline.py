@@ -19,10 +19,10 @@ import pytest
 
 import zactor
 from zactor.cli.main import run
-from zactor.debug.runlog import RunLog
-from zactor.plugins import registry
+from zactor.logs.reading.runlog import RunLog
 from zactor.recording.extract import ActorExtract
 from zactor.recording.file import read
+from zactor.topology.plugins import registry
 
 pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]
 

@@ -9,8 +9,8 @@ import pytest
 import zmq
 
 from tests.live.running import PATIENCE_S
-from zactor.live.port_connections import KnownSender, PortConnections
-from zactor.live.port_frames import IN_PYTHON, FrameFunctions, best_functions
+from zactor.live.ports.port_connections import KnownSender, PortConnections
+from zactor.live.ports.port_frames import IN_PYTHON, FrameFunctions, best_functions
 
 
 @pytest.fixture(params=["C", "Python"])

@@ -9,10 +9,10 @@ from zmq.utils import z85
 
 from tests.live.loops import in_loop
 from tests.live.running import eventually_in_loop
-from zactor.home import client_keys
 from zactor.kernel.connections.rights import Rights
+from zactor.live.home import client_keys
 from zactor.live.net.curve import HANDLER, RUN, Admission, KeyPair, new_secret
-from zactor.live.port_keys import PortAdmission, why_handshake_failed
+from zactor.live.ports.port_keys import PortAdmission, why_handshake_failed
 
 KEYS = {
     "a" * 40: Rights("client", nodes=("pool",)),
@@ -61,7 +61,7 @@ async def test_a_key_has_at_a_port_only_its_present_rights_for_that_node() -> No
 @in_loop
 async def test_an_id_can_be_taken_over_only_while_workers_alone_finish_their_handshakes(monkeypatch) -> None:
     """Ask for admission as libzmq does, within this process: two clients, a worker, a client, and a stranger."""
-    monkeypatch.setattr("zactor.live.port_keys.TURN_S", 600.0)
+    monkeypatch.setattr("zactor.live.ports.port_keys.TURN_S", 600.0)
     context: zmq.Context[Any] = zmq.Context()
     handover: list[bool] = []
     refused: list[str] = []

@@ -8,8 +8,8 @@ import pytest
 
 from zactor.kernel.connections.progress import PATIENCE_NS, RATE_MIN, reading_time_ns
 from zactor.kernel.delivery.backlogs import BEHIND_BYTES, FULL_BYTES, SHARE_BYTES
-from zactor.live.port_connections import PortConnections
-from zactor.live.port_readers import PortReaders
+from zactor.live.ports.port_connections import PortConnections
+from zactor.live.ports.port_readers import PortReaders
 
 
 def connected(*descriptors: int) -> PortConnections:

@@ -19,16 +19,16 @@ import zmq
 from tests.live.loops import in_loop, in_virtual_time, run_checked
 from tests.live.running import PATIENCE_S, eventually_in_loop
 from zactor.errors import Refused
-from zactor.home.client_keys import revoked
 from zactor.kernel.connections.progress import RATE_MIN, SECOND_NS
 from zactor.kernel.connections.rights import Rights
-from zactor.live import ports
+from zactor.live.home.client_keys import revoked
 from zactor.live.net.curve import KeyPair, new_secret, secure
-from zactor.live.port_connections import NO_DESCRIPTOR, STALE_NAMES_MAX, PortConnections
-from zactor.live.port_frames import IN_PYTHON
-from zactor.live.port_readers import PortReaders
-from zactor.live.port_sockets import SocketFile
-from zactor.live.ports import Ports
+from zactor.live.ports import ports
+from zactor.live.ports.port_connections import NO_DESCRIPTOR, STALE_NAMES_MAX, PortConnections
+from zactor.live.ports.port_frames import IN_PYTHON
+from zactor.live.ports.port_readers import PortReaders
+from zactor.live.ports.port_sockets import SocketFile
+from zactor.live.ports.ports import Ports
 from zactor.world import (
     CONNECTION_REFUSED,
     KEY_SHOWN,
@@ -316,7 +316,7 @@ def test_a_connection_that_ends_before_it_is_met_is_reported() -> None:
 
 @in_loop
 async def test_a_key_keeps_no_routing_id_whose_end_the_port_would_miss(context, monkeypatch) -> None:
-    monkeypatch.setattr("zactor.live.port_frames._descriptor_of", lambda _frame: NO_DESCRIPTOR)
+    monkeypatch.setattr("zactor.live.ports.port_frames._descriptor_of", lambda _frame: NO_DESCRIPTOR)
     monkeypatch.setattr(ports, "best_functions", lambda: IN_PYTHON)
     client = KeyPair.of(new_secret())
     listener = Listener(is_paced=True)
@@ -418,9 +418,9 @@ def test_a_port_drops_only_overlong_messages_and_reports_an_end_after_the_last_o
 
 
 def test_an_overfull_port_says_so_reads_no_requests_and_logs_what_it_leaves(serve, monkeypatch, caplog) -> None:
-    monkeypatch.setattr("zactor.live.port_readers.OVERFULL_BYTES", 0)
-    monkeypatch.setattr("zactor.live.port_readers.FULL_BYTES", 1)
-    monkeypatch.setattr("zactor.live.port_readers.SHARE_BYTES", 2)
+    monkeypatch.setattr("zactor.live.ports.port_readers.OVERFULL_BYTES", 0)
+    monkeypatch.setattr("zactor.live.ports.port_readers.FULL_BYTES", 1)
+    monkeypatch.setattr("zactor.live.ports.port_readers.SHARE_BYTES", 2)
     monkeypatch.setattr(ports, "best_functions", lambda: IN_PYTHON)
     monkeypatch.setattr(zmq.MessageTracker, "done", False)
     mark = Say("actor", [[b"w", bytes(ports.MARK_BYTES - ports.MESSAGE_BYTES - 1)], [b"\0gone", b"lost"]])
@@ -443,7 +443,7 @@ def test_an_overfull_port_says_so_reads_no_requests_and_logs_what_it_leaves(serv
 
 @pytest.mark.invariants_of("PortConnections", "PortAdmission")
 def test_a_port_with_keys_names_each_refusal_and_keeps_its_other_connections(serve, monkeypatch) -> None:
-    monkeypatch.setattr("zactor.live.port_keys.TURN_S", 600.0)
+    monkeypatch.setattr("zactor.live.ports.port_keys.TURN_S", 600.0)
     keys = {name: KeyPair.of(new_secret()) for name in ("gpu", "idle", "other", "unknown")}
     rights = [Rights("gpu", may_work=True), Rights("idle"), Rights("other", nodes=("other",))]
     programs = {keys[each.name].public.decode(): each for each in rights}

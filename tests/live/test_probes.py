@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from zactor.cli.prometheus import answering
-from zactor.home.folders import Home
 from zactor.kubernetes.pod import Pod
-from zactor.live.http import listening, serving
+from zactor.live.home.folders import Home
+from zactor.live.monitoring.http import listening, serving
 
 pytestmark = pytest.mark.live
 

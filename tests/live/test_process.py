@@ -16,9 +16,9 @@ import pytest
 from tests.live.loops import in_loop, run_checked
 from tests.live.running import PATIENCE_S, Launched, eventually_in_loop, kind, processes_here, word
 from zactor.errors import ActorFailed, UserError
-from zactor.live import disk
 from zactor.live.assignment import BECAUSE_LENGTH_MAX, Assignment, ProcessReport
 from zactor.live.process import NodeProcess
+from zactor.live.state import disk
 from zactor.live.world import Book, BookEntry
 from zactor.recording import file as recording
 from zactor.storage.statefolder import PLAIN_FORMAT, STATE_FORMAT, StateNote

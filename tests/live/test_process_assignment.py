@@ -16,9 +16,9 @@ from tests.live.running import eventually_in_loop
 from zactor.kernel.connections.rights import Rights
 from zactor.live.book import Book, BookEntry
 from zactor.live.faults import ProcessFault
-from zactor.live.ports import Ports
+from zactor.live.monitoring.pulse import PulseListener
+from zactor.live.ports.ports import Ports
 from zactor.live.process import NodeProcess
-from zactor.live.pulse import PulseListener
 from zactor.world import Hear
 
 pytestmark = pytest.mark.live

@@ -11,8 +11,8 @@ from tests.live.lone_process import (
     as_before,  # noqa: F401 - a fixture
     reports_of,
 )
-from zactor.live import telemetry
 from zactor.live.assignment import ProcessReport
+from zactor.live.output import telemetry
 from zactor.live.process import NodeProcess
 
 pytestmark = pytest.mark.live

@@ -15,9 +15,9 @@ from tests.live.lone_process import (
 from tests.live.running import eventually_in_loop
 from zactor.live.assignment import ProcessReport
 from zactor.live.book import Book, BookEntry
-from zactor.live.cow_snapshot import ImageStep
 from zactor.live.process import NodeProcess
-from zactor.live.stamps import Expected, StateMissing
+from zactor.live.state.cow_snapshot import ImageStep
+from zactor.live.state.stamps import Expected, StateMissing
 from zactor.storage.statefolder import STATE_NOTE, durable_folder
 from zactor.world import Append, Listen
 

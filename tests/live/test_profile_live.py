@@ -4,7 +4,7 @@ import pytest
 
 from tests.live.running import Launched, eventually, zactor
 from zactor import AskTimeout, Client
-from zactor.plugins.registry import find
+from zactor.topology.plugins.registry import find
 
 APP = """\
 from zactor import Actor, method

@@ -9,8 +9,8 @@ import socket
 import pytest
 
 from zactor.errors import DiskFull
-from zactor.live.listeners import Listeners, borrowed
-from zactor.live.logs import LOG_BYTES, OUTPUT_BYTES, Lines
+from zactor.live.output.logs import LOG_BYTES, OUTPUT_BYTES, Lines
+from zactor.live.ports.listeners import Listeners, borrowed
 from zactor.message import encode
 from zactor.recording.file import DROPPED, FORMAT, HEAD, RING_BYTES, Mapped, read
 

@@ -10,9 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from zactor.live import speakers, stdout
-from zactor.live.breakpoints import go_on_at_breakpoints
+from zactor.live.interpreter.breakpoints import go_on_at_breakpoints
 from zactor.live.loop import NodeLoop
+from zactor.live.output import speakers, stdout
 
 
 @pytest.fixture

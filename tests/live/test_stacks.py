@@ -9,7 +9,7 @@ import threading
 
 import pytest
 
-from zactor.live import watchdog
+from zactor.live.monitoring import watchdog
 
 pytestmark = pytest.mark.costly
 

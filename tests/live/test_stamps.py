@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from tests.launchers.story import instance
-from zactor.live.stamps import STAMP, Expected, Stamped, Stamps, StateMissing, read_stamp
+from zactor.live.state.stamps import STAMP, Expected, Stamped, Stamps, StateMissing, read_stamp
 from zactor.storage.setbacks import SETBACK, parse_setback
 from zactor.storage.statefolder import durable_folder
 
@@ -96,7 +96,7 @@ def test_a_damaged_mark_still_says_that_the_folder_is_not_the_latest(content: by
 def test_a_stamp_is_renewed_after_a_write_of_the_node_or_of_any_shard(
     folder: Path, monkeypatch: pytest.MonkeyPatch, changed: str, is_renewed: bool
 ) -> None:
-    monkeypatch.setattr("zactor.live.stamps.sync_data", lambda _handle: None)
+    monkeypatch.setattr("zactor.live.state.stamps.sync_data", lambda _handle: None)
     for name in (changed, "@shards/s1/journal"):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).touch()
@@ -121,7 +121,7 @@ def test_a_copy_is_fine_after_an_orderly_stop_but_not_if_it_was_made_before_the_
     stamps.admit(instance("docs"))
     early = Path(shutil.copytree(folder, folder.parent / "early" / "docs"))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("zactor.live.stamps.CLOSE_S", 600.0)
+        patch.setattr("zactor.live.state.stamps.CLOSE_S", 600.0)
         stamps.close()
     late = Path(shutil.copytree(folder, folder.parent / "late" / "docs"))
     expected = Expected("docs", reports[-1].stamp, reports[-1].inode)
@@ -137,7 +137,7 @@ def test_a_copy_is_fine_after_an_orderly_stop_but_not_if_it_was_made_before_the_
 
 
 def test_each_folder_is_watched_although_one_look_visits_only_some(folder: Path, monkeypatch) -> None:
-    monkeypatch.setattr("zactor.live.stamps.LOOKS_MAX", 2)
+    monkeypatch.setattr("zactor.live.state.stamps.LOOKS_MAX", 2)
     stamps = Stamps(folder.parent, "docs", "cluster", {}, lambda _report: None)
     for name in "abc":
         shutil.copytree(folder, folder.with_name(name))
@@ -145,7 +145,7 @@ def test_each_folder_is_watched_although_one_look_visits_only_some(folder: Path,
     shutil.rmtree(folder.with_name("c"))
 
     reasons = stamps.look() + stamps.look()
-    monkeypatch.setattr("zactor.live.stamps.CLOSE_S", 0)
+    monkeypatch.setattr("zactor.live.state.stamps.CLOSE_S", 0)
     before = read_stamp(folder.with_name("a"))
     stamps.close()
     assert read_stamp(folder.with_name("a")) == before, "a stop without time writes no more stamps"

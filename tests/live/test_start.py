@@ -13,14 +13,15 @@ from unittest.mock import Mock
 
 import pytest
 
+from zactor.deploys.code import kept_imports
+from zactor.deploys.code.kept_code import archive_of
 from zactor.errors import UserError
-from zactor.live import commandline, main, subprocesses
-from zactor.live import exit as ending
+from zactor.live import main
 from zactor.live.assignment import CodePlace
-from zactor.live.collector import uncollected
+from zactor.live.interpreter import commandline, subprocesses
+from zactor.live.interpreter import exit as ending
+from zactor.live.interpreter.collector import uncollected
 from zactor.live.prepared import state_of
-from zactor.plugins import kept_imports
-from zactor.plugins.kept_code import archive_of
 
 
 def test_the_collector_is_as_before_after_imports_also_if_they_fail() -> None:

@@ -14,9 +14,9 @@ import pytest
 
 from tests.launchers.story import instance
 from zactor.errors import UserError
-from zactor.live.stamps import STAMP, Expected, Stamped, Stamps, StateMissing, has_content, read_stamp
-from zactor.live.state_folders import StateFolders, check_sharding
-from zactor.live.statenote import MOVING, check_note, cluster_of, inherit, prepare_folder, read_note
+from zactor.live.state.stamps import STAMP, Expected, Stamped, Stamps, StateMissing, has_content, read_stamp
+from zactor.live.state.state_folders import StateFolders, check_sharding
+from zactor.live.state.statenote import MOVING, check_note, cluster_of, inherit, prepare_folder, read_note
 from zactor.storage.statefolder import DURABLE, STATE_FORMAT, STATE_NOTE, StateNote, durable_folder, note_for
 from zactor.topology.model import Sharding
 from zactor.topology.statekinds import KEYED, state_kind
@@ -29,7 +29,7 @@ STRANGERS = [("mail", *OWNER[1:]), (OWNER[0], "another.kind", OWNER[2]), (*OWNER
 def docs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The state of the node `docs`. No disk is waited for."""
     monkeypatch.setattr("os.fsync", lambda _handle: None)
-    monkeypatch.setattr("zactor.live.disk.sync_data", lambda _handle: None)
+    monkeypatch.setattr("zactor.live.state.disk.sync_data", lambda _handle: None)
     prepare_folder(tmp_path / "docs", *OWNER)
     (tmp_path / "docs" / "file").write_text("kept")
     return tmp_path / "docs"
@@ -120,7 +120,7 @@ def test_the_first_replica_gets_all_the_state_wherever_the_move_was_interrupted(
 def test_the_note_moves_last_and_the_move_is_durable(docs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     steps: list[str] = []
     rename = Path.rename
-    monkeypatch.setattr("zactor.live.statenote.sync", lambda path: steps.append(f"sync {path.name}"))
+    monkeypatch.setattr("zactor.live.state.statenote.sync", lambda path: steps.append(f"sync {path.name}"))
     monkeypatch.setattr(Path, "rename", lambda path, to: (steps.append(path.name), rename(path, to)))
 
     inherit(docs.parent, "docs/0", *OWNER[1:])
@@ -171,7 +171,7 @@ def test_a_stamp_and_its_name_are_synced_before_the_launcher_hears_of_it(docs: P
     steps: list[str] = []
     stamps = Stamps(docs.parent, "docs", "cluster", {}, lambda _report: steps.append("report"))
     monkeypatch.setattr("os.fsync", lambda _handle: steps.append("sync"))
-    monkeypatch.setattr("zactor.live.stamps.sync", lambda _path: steps.append("sync folder"))
+    monkeypatch.setattr("zactor.live.state.stamps.sync", lambda _path: steps.append("sync folder"))
 
     stamps.admit(instance("docs"))
     stamps.release("docs")
@@ -221,7 +221,7 @@ def test_folders_of_replicas_and_of_the_file_system_are_no_state(tmp_path: Path,
     ],
 )
 def test_shards_do_not_start_beside_a_state_that_they_cannot_use(docs, monkeypatch, name, folder, kind, fits) -> None:
-    monkeypatch.setattr("zactor.live.state_folders.homes_in", lambda _state: [] if folder else ["a"])
+    monkeypatch.setattr("zactor.live.state.state_folders.homes_in", lambda _state: [] if folder else ["a"])
     prepare_folder(docs / folder, folder, kind, "cluster")
     with nullcontext() if fits else pytest.raises(UserError, match="--discard-state a"):
         check_sharding(docs, msgspec.structs.replace(instance(name), sharding=Sharding()))

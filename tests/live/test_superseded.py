@@ -12,9 +12,9 @@ import pytest
 
 from tests.live.running import PATIENCE_S, alive, eventually_in_loop, kind, stopped, word
 from zactor.clients.blocking import AsyncClient
-from zactor.home.folders import Home
 from zactor.launchers.local import Engine, Handle, Local, OnExit, OnReport
 from zactor.launchers.run import Run
+from zactor.live.home.folders import Home
 from zactor.live.process import Assignment
 from zactor.topology import read
 from zactor.topology.model import TRANSPORTS, Transport

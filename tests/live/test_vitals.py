@@ -7,7 +7,7 @@ import pytest
 
 from tests.live.running import Launched, eventually, tried, zactor
 from zactor import Actor, method
-from zactor.live.vitals import VISITS_MAX, ActorVisitor, container_lengths
+from zactor.live.monitoring.vitals import VISITS_MAX, ActorVisitor, container_lengths
 from zactor.recording.vitals import AttributeLength, vitals_in
 
 

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from zactor.live import watchdog
 from zactor.live.book import Book, BookEntry
+from zactor.live.monitoring import watchdog
 
 
 def call_in(module):
@@ -15,7 +15,7 @@ def call_in(module):
     return watchdog.StackEntry(module, SimpleNamespace(f_code=code), 1, 0)
 
 
-IDLE, DISK, KERNEL = [call_in("selectors")], [call_in("zactor.live.disk")], [call_in("zactor.kernel")]
+IDLE, DISK, KERNEL = [call_in("selectors")], [call_in("zactor.live.state.disk")], [call_in("zactor.kernel")]
 CALLBACK = watchdog.StackEntry("asyncio", SimpleNamespace(f_code=asyncio.Handle._run.__code__), 1, 0)
 HANDLER = [call_in("library"), call_in("shop"), call_in("functools"), *KERNEL, CALLBACK, call_in("script")]
 COPIES = {"far": BookEntry(1, 1, "outside"), "near": BookEntry(2, 1, "outside", host="here", inside="inside")}

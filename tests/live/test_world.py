@@ -20,10 +20,10 @@ from tests.live.loops import in_loop, in_virtual_time, run_checked
 from tests.live.running import eventually_in_loop
 from zactor.actor import Actor, on
 from zactor.errors import Refused
-from zactor.live.logs import Lines
+from zactor.live.output.logs import Lines
 from zactor.live.world import Book, BookEntry, CallCancelled, LiveWorld, own_generators
 from zactor.message import Message
-from zactor.plugins import shipped
+from zactor.topology.plugins import shipped
 
 pytestmark = pytest.mark.live
 

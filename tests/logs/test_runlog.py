@@ -6,8 +6,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zactor.debug.runlog import MissedEvents, RunLog
-from zactor.live.logs import OLDER, Lines
+from zactor.live.output.logs import OLDER, Lines
+from zactor.logs.reading.runlog import MissedEvents, RunLog
 
 
 def write(path: Path, *numbers: int, end: str = "") -> None:

@@ -12,9 +12,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor.debug.where import WhereCondition, check_fields, paths_in
 from zactor.errors import UserError
-from zactor.values import masking
+from zactor.logs.reading.where import WhereCondition, check_fields, paths_in
+from zactor.values.secrets import masking
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from zactor import Entry, Machine, Refused, method, query
 from zactor.kernel.formats.machine_calls import codec_of, decode_result, failure_in, level_of
-from zactor.plugins.machines import new_machine
+from zactor.topology.plugins.machines import new_machine
 
 
 class StoreV1(Machine):

@@ -31,11 +31,11 @@ from zactor import (
 from zactor.actor import describe
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.formats.machine_calls import decode_result, failure_in
-from zactor.plugins.machines import new_machine, wrong_machine
-from zactor.replication.machine_guard import MachineBug, MachineGuard
+from zactor.replication.guards.machine_guard import MachineBug, MachineGuard
 from zactor.replication.messages import MachineFailed, Unavailable
-from zactor.values.codec import encoded, packed
-from zactor.values.comparing import same
+from zactor.topology.plugins.machines import new_machine, wrong_machine
+from zactor.values.types.comparing import same
+from zactor.values.wire.codec import encoded, packed
 
 
 class Ping(Message[None]):

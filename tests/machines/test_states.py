@@ -13,10 +13,10 @@ import pydantic
 import pytest
 
 from tests.machines.stores import Driven, StoreV1
-from zactor.machines import snapshots
-from zactor.replication.machine_guard import PART_SIZE_MAX
+from zactor.replication.guards.machine_guard import PART_SIZE_MAX
+from zactor.replication.machines import snapshots
 from zactor.replication.statemachine import Adapter
-from zactor.values.comparing import same
+from zactor.values.types.comparing import same
 
 
 class Colour(enum.Enum):

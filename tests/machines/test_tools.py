@@ -18,18 +18,19 @@ from tests.machines import seen_tallies
 from tests.machines.seen_tallies import ByteTally, Tally
 from zactor import Actor, Entry, Machine, MachineClient, Replicated, Secret, launch, method
 from zactor.cli.main import run as zactor
-from zactor.debug.attributes import attributes_of, subject_of
-from zactor.debug.commands import opened
-from zactor.debug.formatting import text_of_value
-from zactor.debug.run import RunFolder
+from zactor.debug.changes.attributes import attributes_of, subject_of
+from zactor.debug.display.commands import opened
+from zactor.debug.display.formatting import text_of_value
+from zactor.debug.runs.run import RunFolder
 from zactor.errors import Refused
 from zactor.kernel.formats.machine_calls import codec_of, encode_failure, encode_refused_call
 from zactor.message import format_id
-from zactor.plugins import registry
 from zactor.recording.machines import shapes_of
-from zactor.sim import escapes, runner
+from zactor.sim import runner
+from zactor.sim.guards import escapes
 from zactor.sim.search.seed import search
 from zactor.testing import BrokenInvariant
+from zactor.topology.plugins import registry
 from zactor.topology.read import read
 
 pytestmark = pytest.mark.costly

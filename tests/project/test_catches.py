@@ -11,8 +11,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 
 PACKAGES = (
-    *("actor.py", "context.py", "asyncio_actor", "classes", "kernel", "live", "loop", "replication", "sansio"),
-    *("servers", "sim", "stateful", "storage", "testing", "tracing"),
+    *("actor.py", "context.py", "classes", "kernel", "live", "replication", "sansio"),
+    *("servers", "sim", "stateful", "storage", "telemetry", "testing"),
 )
 """The parts of `zactor` that call the code of actors. All of `nodes` does, too."""
 

@@ -25,8 +25,8 @@ from tests.docs.test_tutorial import ON_ONE_COMPUTER, on_a_free_port
 from tests.support.ports import free_port
 from tests.support.pythons import by_version
 from zactor.cli.examples import example_files
-from zactor.plugins.import_scan import imports_in
-from zactor.plugins.libraries import LIBRARIES
+from zactor.topology.plugins.import_scan import imports_in
+from zactor.topology.plugins.libraries import LIBRARIES
 
 FILE = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROJECT = FILE["project"]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-ROOMS = (ROOT / "zactor/introspection", ROOT / "zactor/stateful/introspection")
+ROOMS = (ROOT / "zactor/system/introspection", ROOT / "zactor/stateful/introspection")
 GUESSING = re.compile(r"import (dis|opcode)\b|from (dis|opcode|gc) import|co_code\b|get_(objects|refer\w+)\b")
 
 

@@ -15,7 +15,7 @@ from tests.support import invariants
 from tests.support.invariants import METHOD, BrokenInvariant, checking
 from tests.support.mutants import ROOT
 from zactor import Actor, Message, on
-from zactor.live.watchdog import LoopWatchdog
+from zactor.live.monitoring.watchdog import LoopWatchdog
 from zactor.sim.virtual import Virtual
 
 

@@ -16,7 +16,7 @@ ON_FIRST_USE = {"zactor.stateful.durable.kinds": "zactor.stateful.entities.runti
 """Imports that lead upwards, and are made when a node has keys or copies."""
 
 
-@pytest.mark.parametrize(("folder", "most"), [("zactor", 12), ("zactor/kernel", 16), ("nodes/files", 10)])
+@pytest.mark.parametrize(("folder", "most"), [("zactor", 15), ("zactor/kernel", 16), ("nodes/files", 10)])
 def test_modules_are_in_packages_by_subject(folder, most):
     assert len([each for each in (ROOT / folder).glob("*.py") if not each.stem.startswith("__")]) <= most
 

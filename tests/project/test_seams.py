@@ -8,10 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from zactor import Actor, UserError
+from zactor import Actor, UserError, seams
 from zactor.classes import reading
-from zactor.seams import shipped
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 from zactor.stateful import SEAMS
 
 ROOT = Path(__file__).parents[2]
@@ -27,7 +26,7 @@ def test_each_seam_has_a_provider_and_each_provider_a_seam():
 
 
 def test_a_durable_class_says_what_is_missing(monkeypatch):
-    monkeypatch.setattr(shipped, "PLUGINS", ("zactor.deleted",))
+    monkeypatch.setattr(seams, "PLUGINS", ("zactor.deleted",))
     monkeypatch.setattr(reading, "DURABLE_CLASSES", Seam("durable_classes"))
 
     with pytest.raises(UserError, match=r"Counter has durable=True, which needs zactor's platform \(zactor/stateful"):

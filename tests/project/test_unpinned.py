@@ -14,7 +14,7 @@ from packaging.version import Version
 
 from tests.project.test_installing import GROUPS, empty_place, pip_in, run, said, try_examples, wheel_by
 from tests.support.pythons import ROOT, outside_of_pytest
-from zactor.plugins.libraries import LIBRARIES
+from zactor.topology.plugins.libraries import LIBRARIES
 
 pytestmark = [pytest.mark.extra, pytest.mark.live]
 

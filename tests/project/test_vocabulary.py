@@ -9,7 +9,7 @@ import pytest
 
 import zactor
 from zactor.actor import describe
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = pytest.mark.costly
 
@@ -27,7 +27,7 @@ print(Client.__module__)
 NODE = """\
 import sys
 import zactor.live.main
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 print(len(registry.names()) > 0, sorted(set(sys.modules) & {"typer", "rich", "click", "structlog", "zactor.cli"}))
 """
 """What the process of a node loads: its main, and kinds, here all of them."""

@@ -14,7 +14,7 @@ import pytest
 from tests.kernel.large import LARGE, MIB, SHAPES, Blob, Camera, GetList, Keeper, Send, got
 from zactor import Actor, Message, on
 from zactor.cli.replaying import show_outcome
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.kernel.type_checks import CHECKED_COUNT
 from zactor.recording import file
 from zactor.recording.extract import ActorExtract

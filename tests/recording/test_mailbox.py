@@ -12,7 +12,7 @@ import pytest
 
 from tests.view.test_readers import rows_of
 from zactor.debug.request.tree import RequestTree
-from zactor.debug.trace import Traces
+from zactor.debug.runs.trace import Traces
 from zactor.kernel.formats.wire import Frame, Letter
 from zactor.message import encode
 from zactor.recording import scan

@@ -21,12 +21,12 @@ from typing import NamedTuple
 
 from tests.support.mutants import Mutant
 from zactor.kernel.actors.topology_stamp import TopologyStamp
-from zactor.replication import membership
-from zactor.replication.membership import KeptOut, MembershipPlan
+from zactor.replication.members import membership
+from zactor.replication.members.membership import KeptOut, MembershipPlan
 
 NODES = ("kv/0", "kv/1", "kv/2", "kv/3")
 STATES_MAX = 2_000_000
-RULES = "zactor/replication/membership.py"
+RULES = "zactor/replication/members/membership.py"
 STAMPS = "zactor/kernel/actors/topology_stamp.py"
 
 MUTANTS = (

@@ -7,7 +7,7 @@ from tests.support.mutants import Mutant
 MUTANTS = (
     Mutant(
         "a peer ignores the founders of others",
-        "zactor/replication/identity.py",
+        "zactor/replication/members/identity.py",
         "peer if peer is not None and peer.founders == founders else None",
         "peer",
     ),

@@ -25,7 +25,7 @@ ENTITIES = Mutant(
 
 RAFT = Mutant(
     "a member that has handed over takes no more saves after its disk has stalled",
-    "zactor/replication/saving.py",
+    "zactor/replication/log/saving.py",
     _DURABLE,
     _DURABLE
     + "            self.is_held |= self.pace.is_behind and self.pace.trouble(self._actor.now_ns()) == 'stalled'\n",

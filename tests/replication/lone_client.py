@@ -6,7 +6,7 @@ import pytest
 
 from tests.replication.scripted import ScriptedCaller
 from zactor.message import Ref
-from zactor.replication.client import SessionClient
+from zactor.replication.clients.client import SessionClient
 from zactor.replication.messages import NotLeader, OtherGroup, Submit
 
 GIVE_UP_S = 1.0

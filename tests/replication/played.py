@@ -13,11 +13,11 @@ from nodes.raft.actor import RaftPeer
 from nodes.raft.members import Members
 from tests.replication.machines import Tally
 from zactor import Actor, Message, Ref, Refused, on
-from zactor.replication.comparing import DigestReport
-from zactor.replication.identity import PeerIdentity
-from zactor.replication.lineage import HasJumped, Superseded
+from zactor.replication.guards.comparing import DigestReport
+from zactor.replication.log.saving import Full
+from zactor.replication.members.identity import PeerIdentity
+from zactor.replication.members.lineage import HasJumped, Superseded
 from zactor.replication.messages import NotLeader, OpenSession, Submit
-from zactor.replication.saving import Full
 from zactor.sim.disk import Files
 from zactor.sim.world import Knobs
 from zactor.storage.setbacks import Setback, marking

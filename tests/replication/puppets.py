@@ -13,12 +13,12 @@ from tests.nodes.raft.ledger import Ledger
 from zactor import Actor, Message, Ref, on
 from zactor.errors import Failure
 from zactor.replication import OpenSession, Submit
-from zactor.replication.batches import encode_records
-from zactor.replication.identity import PeerIdentity
-from zactor.replication.lineage import Superseded
-from zactor.replication.origin import FORMER_TOKEN_MAX
-from zactor.replication.saving import Full
-from zactor.replication.session_records import encode_own
+from zactor.replication.log.saving import Full
+from zactor.replication.members.identity import PeerIdentity
+from zactor.replication.members.lineage import Superseded
+from zactor.replication.members.origin import FORMER_TOKEN_MAX
+from zactor.replication.requests.batches import encode_records
+from zactor.replication.requests.session_records import encode_own
 from zactor.sim.world import Knobs
 from zactor.testing.faults import Simulated
 from zactor.testing.probe import Answer

@@ -8,15 +8,15 @@ from msgspec.structs import replace
 from nodes.raft import messages as raft
 from tests.replication.played import ME, TIMEOUT_S, played_groups
 from zactor.errors import DiskFull, Refused
-from zactor.plugins.registry import machine
-from zactor.replication import bootstrap
-from zactor.replication.identity import PeerIdentity
-from zactor.replication.lineage import Superseded
+from zactor.replication.members import bootstrap
+from zactor.replication.members.identity import PeerIdentity
+from zactor.replication.members.lineage import Superseded
+from zactor.replication.members.origin import FORMER_TOKEN_MAX
+from zactor.replication.members.regrouping import FollowNodes
 from zactor.replication.messages import Recover, Unavailable, Watch
-from zactor.replication.origin import FORMER_TOKEN_MAX
-from zactor.replication.regrouping import FollowNodes
-from zactor.replication.session_records import SKIPPED
+from zactor.replication.requests.session_records import SKIPPED
 from zactor.storage.setbacks import SETBACK, Setback
+from zactor.topology.plugins.registry import machine
 
 pytestmark = pytest.mark.costly
 
@@ -281,7 +281,7 @@ def test_a_member_that_is_behind_has_nothing_to_warn_of_and_a_leader_settles_its
 
 
 def test_a_member_that_is_only_behind_says_that_it_has_no_leader(group, monkeypatch):
-    monkeypatch.setattr("zactor.replication.health.SILENT_TIMEOUTS", 1)
+    monkeypatch.setattr("zactor.replication.consensus.health.SILENT_TIMEOUTS", 1)
     group.show(replace(group.form(), progress=(1, 2)), None)
     group.start_again()
 

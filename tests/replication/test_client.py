@@ -11,7 +11,7 @@ import pytest
 from tests.replication.callers import AskSoon
 from zactor.errors import ActorFailed, AskTimeout, ConnectionLost, Corrupt, Failure, Overloaded
 from zactor.message import Message, Ref
-from zactor.replication.client import GATHERED_SIZE, GIVE_UP_S, OutcomeUnknown, SessionClient, forget
+from zactor.replication.clients.client import GATHERED_SIZE, GIVE_UP_S, OutcomeUnknown, SessionClient, forget
 from zactor.replication.messages import (
     WINDOW,
     EndSession,
@@ -234,7 +234,7 @@ def test_coroutines_that_need_a_session_at_once_open_one() -> None:
 
 
 def test_more_changes_than_a_window_wait_for_room_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.replication.client.CHANGES_MAX", 1)
+    monkeypatch.setattr("zactor.replication.clients.client.CHANGES_MAX", 1)
     host = Host()
 
     async def work(client: SessionClient) -> None:

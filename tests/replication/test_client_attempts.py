@@ -17,7 +17,7 @@ from tests.replication.lone_client import (
 from tests.replication.scripted import HELD
 from zactor.errors import ConnectionLost
 from zactor.message import Ref
-from zactor.replication.client import PAUSE_S, RetryBudget, SessionClient, forget
+from zactor.replication.clients.client import PAUSE_S, RetryBudget, SessionClient, forget
 from zactor.replication.messages import NotLeader, Query, Submit, Unavailable
 
 NOT_SENT = ConnectionLost("it is down", "not sent")

@@ -18,8 +18,8 @@ from tests.replication.lone_client import (
 from tests.replication.scripted import HELD
 from zactor.errors import Refused
 from zactor.message import Ref
-from zactor.replication import client as client_module
-from zactor.replication.client import MARK_S, LogPlace, Mark, RetryBudget, SessionClient, forget
+from zactor.replication.clients import client as client_module
+from zactor.replication.clients.client import MARK_S, LogPlace, Mark, RetryBudget, SessionClient, forget
 from zactor.replication.messages import FindTermStart, NotLeader, OpenSession, Query, Submit, Unavailable
 
 

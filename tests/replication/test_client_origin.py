@@ -14,7 +14,7 @@ from tests.replication.lone_client import (
     new,  # noqa: F401 - a fixture
     other_group,
 )
-from zactor.replication.client import PAUSE_S, WATCH_S
+from zactor.replication.clients.client import PAUSE_S, WATCH_S
 from zactor.replication.messages import OpenSession, OtherGroup, Query, Watch
 
 

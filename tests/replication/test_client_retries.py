@@ -11,7 +11,15 @@ import pytest
 from tests.replication.test_client import Fault, Host, once, run
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, Failure, Overloaded, TooLarge
 from zactor.message import Message, Ref
-from zactor.replication.client import GATHERED_SIZE, GIVE_UP_S, PAUSE_S, OutcomeUnknown, RetryBudget, SessionClient
+from zactor.replication.clients.client import (
+    GATHERED_SIZE,
+    GIVE_UP_S,
+    PAUSE_S,
+    OutcomeUnknown,
+    RetryBudget,
+    SessionClient,
+)
+from zactor.replication.clients.route import FIRST_ATTEMPT_S
 from zactor.replication.messages import (
     WINDOW,
     Deposed,
@@ -25,7 +33,6 @@ from zactor.replication.messages import (
     Unavailable,
     Watch,
 )
-from zactor.replication.route import FIRST_ATTEMPT_S
 
 REPLICAS = [Ref[Any](name) for name in "abc"]
 
@@ -157,7 +164,7 @@ def test_an_answer_that_a_snapshot_left_out_says_that_the_change_was_made() -> N
 
 
 def test_a_change_waits_for_room_beyond_its_patience_while_the_window_moves(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zactor.replication.client.CHANGES_MAX", 1)
+    monkeypatch.setattr("zactor.replication.clients.client.CHANGES_MAX", 1)
     host = Host()
 
     async def work(client: SessionClient) -> bytes:

@@ -17,7 +17,7 @@ from zactor import Actor, Message, on
 from zactor.cli.group_commands import recover_peer
 from zactor.errors import Failure, Refused
 from zactor.message import Refs
-from zactor.replication.admin import AWAY_S
+from zactor.replication.clients.admin import AWAY_S
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly

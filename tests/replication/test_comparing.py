@@ -21,14 +21,14 @@ from tests.replication import groups
 from tests.replication.machines import Group, Repair, Repairer, Tally, both
 from zactor import Refused
 from zactor.context import ClusterClock
+from zactor.deploys.code import loaded_code
 from zactor.kernel.queries.inspection import degrading_warnings
-from zactor.plugins import loaded_code
-from zactor.plugins.machines import code_of
-from zactor.replication.admin import CHANGE_S
-from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
-from zactor.replication.fingerprints import fingerprint
+from zactor.replication.clients.admin import CHANGE_S
+from zactor.replication.guards.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
+from zactor.replication.guards.fingerprints import fingerprint
 from zactor.replication.messages import OpenSession, Query, Unavailable
 from zactor.testing.faults import Simulated
+from zactor.topology.plugins.machines import code_of
 
 pytestmark = pytest.mark.costly
 

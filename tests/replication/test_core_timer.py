@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from zactor.replication.coretimer import CoreTimer
-from zactor.replication.diskspace import DiskSpace
-from zactor.replication.saving import FULL_NS
+from zactor.replication.consensus.coretimer import CoreTimer
+from zactor.replication.log.diskspace import DiskSpace
+from zactor.replication.log.saving import FULL_NS
 
 S = 10**9
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zactor.replication.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
+from zactor.replication.guards.comparing import TIE_NS, Comparison, Difference, DigestReport, StateDigest
 
 
 def verdict(comparison: Comparison, applied: int, index: int, own: str, *others: str) -> Difference | None:

@@ -19,9 +19,9 @@ from tests.replication.watched_groups import (
     tally,
 )
 from zactor.context import ClusterClock
-from zactor.plugins.machines import code_of
-from zactor.replication.comparing import DigestReport
-from zactor.replication.fingerprints import MachineCode
+from zactor.replication.guards.comparing import DigestReport
+from zactor.replication.guards.fingerprints import MachineCode
+from zactor.topology.plugins.machines import code_of
 
 pytestmark = pytest.mark.costly
 
@@ -80,7 +80,7 @@ def test_a_busy_leader_takes_one_digest_for_each_period_of_the_log(group_of):
 
 @pytest.mark.parametrize(("shifts", "tie"), [((1, 1), ""), ((1, 2), " (no state has a majority)")])
 def test_a_difference_is_logged_when_it_begins_and_when_it_ends(group_of, monkeypatch, shifts, tie):
-    monkeypatch.setattr("zactor.replication.comparing.TIE_NS", 0)
+    monkeypatch.setattr("zactor.replication.guards.comparing.TIE_NS", 0)
     group = group_of()
     group.lead()
     group.change(b"1", wait_s=1.5)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zactor.replication.diskpace import (
+from zactor.replication.log.diskpace import (
     OUTRUN_FACTOR,
     PATIENCE_NS_MAX,
     REMEMBERED_NS,

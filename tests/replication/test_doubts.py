@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from zactor.replication.doubts import ElectionDoubt, doubt_of, successor
-from zactor.replication.identity import PeerIdentity
+from zactor.replication.members.doubts import ElectionDoubt, doubt_of, successor
+from zactor.replication.members.identity import PeerIdentity
 from zactor.storage.length import EndDoubt
 
 GENESIS = {"a": 1, "b": 2, "c": 3}

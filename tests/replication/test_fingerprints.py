@@ -7,8 +7,8 @@ from collections import OrderedDict, deque
 
 import pytest
 
-from zactor.replication import fingerprints
-from zactor.replication.fingerprints import fingerprint
+from zactor.replication.guards import fingerprints
+from zactor.replication.guards.fingerprints import fingerprint
 
 
 def machine(of_class: dict[str, object] | None = None, **attributes: object) -> object:

@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from tests.nodes.raft.disks import StepDisk, run
-from zactor.replication.followed import UNDATED, Followed, kept_out_by
-from zactor.replication.identity import PeerMemory
-from zactor.replication.identity_file import IDENTITY, recall, write_down
+from zactor.replication.members.followed import UNDATED, Followed, kept_out_by
+from zactor.replication.members.identity import PeerMemory
+from zactor.replication.members.identity_file import IDENTITY, recall, write_down
 from zactor.storage.journal import record
 
 FIRST = Followed(frozenset("abc"), {})

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from zactor.replication.frozen import Frozen
+from zactor.replication.requests.frozen import Frozen
 
 KEYS = [b"%02d" % number for number in range(12)]
 

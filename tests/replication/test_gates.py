@@ -13,8 +13,7 @@ from tests.nodes.paxos.peers import Peers as PaxosPeers
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
 from zactor.errors import Overloaded, Refused
-from zactor.replication import reads
-from zactor.replication.logfiles import LogFiles
+from zactor.replication.log.logfiles import LogFiles
 from zactor.replication.messages import (
     EndSession,
     NotLeader,
@@ -27,7 +26,8 @@ from zactor.replication.messages import (
     Unavailable,
     Watch,
 )
-from zactor.replication.session_records import SKIPPED
+from zactor.replication.requests import reads
+from zactor.replication.requests.session_records import SKIPPED
 from zactor.testing import Stage
 from zactor.testing.faults import Simulated
 

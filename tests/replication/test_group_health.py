@@ -9,9 +9,9 @@ import pytest
 from nodes.raft import messages as raft
 from tests.replication.played import ME, TIMEOUT_S
 from tests.replication.watched_groups import group_of  # noqa: F401 - a fixture
-from zactor.replication import health
-from zactor.replication.regrouping import SILENT_TIMEOUTS
-from zactor.replication.saving import FULL_S, Full
+from zactor.replication.consensus import health
+from zactor.replication.log.saving import FULL_S, Full
+from zactor.replication.members.regrouping import SILENT_TIMEOUTS
 
 pytestmark = pytest.mark.costly
 
@@ -50,7 +50,7 @@ def test_a_member_that_has_been_without_a_leader_for_long_says_why(group_of):
 
 
 def test_a_member_without_a_leader_names_its_full_disk(group_of, monkeypatch):
-    monkeypatch.setattr("zactor.replication.logfiles.LogFiles.ahead", 0)
+    monkeypatch.setattr("zactor.replication.log.logfiles.LogFiles.ahead", 0)
     monkeypatch.setattr(health, "SILENT_TIMEOUTS", 1)
     group = group_of()
     group.form()
@@ -123,7 +123,7 @@ def test_a_voter_whose_vote_was_slow_gives_the_other_voters_twice_that_time(grou
 
 
 def test_a_leader_tells_its_peers_of_its_full_disk_and_hands_over_when_the_retry_fails(group_of, monkeypatch):
-    monkeypatch.setattr("zactor.replication.logfiles.LogFiles.ahead", 0)
+    monkeypatch.setattr("zactor.replication.log.logfiles.LogFiles.ahead", 0)
     group = group_of()
     group.lead()
     group.change(b"1")

@@ -7,12 +7,12 @@ from typing import Any
 from nodes.raft import RaftPeer
 from zactor import Ref
 from zactor.errors import AskTimeout, Refused
-from zactor.replication.judging import EachLineage, group_of, groups
-from zactor.replication.lineage import floor_above
-from zactor.replication.log_pages import ReadLog
-from zactor.replication.origin import FORMER_TOKEN_MAX, ORIGIN_MAX, ORIGIN_MIN, origin_of
-from zactor.replication.route import PAUSE_S_MAX, PAUSE_S_MAX_OF_MANY, Route
-from zactor.replication.session_records import SKIPPED
+from zactor.replication.clients.route import PAUSE_S_MAX, PAUSE_S_MAX_OF_MANY, Route
+from zactor.replication.consensus.judging import EachLineage, group_of, groups
+from zactor.replication.log.log_pages import ReadLog
+from zactor.replication.members.lineage import floor_above
+from zactor.replication.members.origin import FORMER_TOKEN_MAX, ORIGIN_MAX, ORIGIN_MIN, origin_of
+from zactor.replication.requests.session_records import SKIPPED
 
 A, B, C = (Ref[Any](name) for name in "abc")
 

@@ -14,7 +14,8 @@ from tests.replication.watched_groups import (
     tally,
 )
 from zactor.errors import Refused
-from zactor.replication import health, state_health
+from zactor.replication.consensus import health
+from zactor.replication.guards import state_health
 from zactor.replication.messages import Query, Recover
 
 pytestmark = pytest.mark.costly

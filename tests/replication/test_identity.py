@@ -12,8 +12,14 @@ import pytest
 
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from zactor.errors import Corrupt
-from zactor.replication.identity import PeerIdentity, PeerMemory, are_void, co_founders, genesis
-from zactor.replication.identity_file import IDENTITY, begin_setting_aside, finish_setting_aside, recall, write_down
+from zactor.replication.members.identity import PeerIdentity, PeerMemory, are_void, co_founders, genesis
+from zactor.replication.members.identity_file import (
+    IDENTITY,
+    begin_setting_aside,
+    finish_setting_aside,
+    recall,
+    write_down,
+)
 from zactor.storage.journal import record
 
 OLD = PeerMemory(1, "a", {"a": 1})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zactor.replication.laggards import OUTRUN, Laggards
+from zactor.replication.consensus.laggards import OUTRUN, Laggards
 
 S = 10**9
 

@@ -20,10 +20,10 @@ from tests.replication.machines import Tally
 from tests.replication.puppets import NODES, S
 from zactor.errors import Refused
 from zactor.replication import EndSession, OpenSession, Query, Watch
-from zactor.replication.comparing import DigestReport, StateDigest
-from zactor.replication.digests import PERIOD_NS_MIN
+from zactor.replication.guards.comparing import DigestReport, StateDigest
+from zactor.replication.guards.digests import PERIOD_NS_MIN
 from zactor.replication.messages import FindTermStart, MachineFailed, PrepareRepair
-from zactor.replication.replica import PendingChange
+from zactor.replication.requests.replica import PendingChange
 
 pytestmark = pytest.mark.costly
 

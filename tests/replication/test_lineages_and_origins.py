@@ -17,11 +17,11 @@ from tests.replication.lone_member import (
 )
 from tests.replication.puppets import PEER, entries, slow_down
 from zactor.replication import LogFiles, NotLeader, OpenSession, OtherGroup, Query, Watch
-from zactor.replication.batches import decode_batch
-from zactor.replication.lineage import Superseded
+from zactor.replication.members.lineage import Superseded
+from zactor.replication.members.origin import origin_of
 from zactor.replication.messages import FindTermStart, Recover, Unavailable
-from zactor.replication.origin import origin_of
-from zactor.replication.session_records import encode_founding
+from zactor.replication.requests.batches import decode_batch
+from zactor.replication.requests.session_records import encode_founding
 
 pytestmark = pytest.mark.costly
 

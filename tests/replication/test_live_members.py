@@ -11,7 +11,7 @@ import pytest
 from tests.cli.transcript import Place
 from tests.live.running import eventually
 from zactor.message import encode
-from zactor.replication.membership import KeptOut
+from zactor.replication.members.membership import KeptOut
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 

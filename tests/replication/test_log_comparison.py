@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from zactor.replication.log_comparison import COMMITTED, IN_SNAPSHOT, MISSING, LogWindow, compared, first_difference
-from zactor.replication.log_pages import ListedEntry, LogOutline, QuorumRule
+from zactor.replication.log.log_comparison import COMMITTED, IN_SNAPSHOT, MISSING, LogWindow, compared, first_difference
+from zactor.replication.log.log_pages import ListedEntry, LogOutline, QuorumRule
 
 THREE = (QuorumRule(tuple("abc"), 2),)
 FIVE = (QuorumRule(tuple("abcde"), 3),)

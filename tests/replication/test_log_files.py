@@ -13,9 +13,9 @@ from nodes.raft.storage import FORMAT, RaftStorage
 from tests.nodes.raft.disks import Done, StepDisk, run
 from zactor.errors import Corrupt
 from zactor.message import encode
-from zactor.replication import snapshots
-from zactor.replication.logfiles import MEND, MEND_ALONE, UnusableLog, describe_missing, finding_of
-from zactor.replication.snapshots import Incoming, SnapshotTrailer, numbers, read_snapshot, read_until_alike
+from zactor.replication.log import snapshots
+from zactor.replication.log.logfiles import MEND, MEND_ALONE, UnusableLog, describe_missing, finding_of
+from zactor.replication.log.snapshots import Incoming, SnapshotTrailer, numbers, read_snapshot, read_until_alike
 from zactor.storage.journal import record
 from zactor.storage.length import LENGTH, EndDoubt, JournalLength, length_in
 

@@ -20,13 +20,13 @@ from tests.cli.transcript import Place
 from tests.nodes.paxos.test_counting import HIGH, LOW, NOW_NS, peer
 from tests.nodes.raft.alone import Alone
 from zactor import Actor, Message, Replicated, Secret, on
-from zactor.cli.log_listing import LogAlgorithm, LogQuery, PeerLog, group_of, log_in_folder, show_logs
-from zactor.debug.commands import NO_MACHINE, paxos_commands, raft_commands
+from zactor.cli.output.log_listing import LogAlgorithm, LogQuery, PeerLog, group_of, log_in_folder, show_logs
+from zactor.debug.display.commands import NO_MACHINE, paxos_commands, raft_commands
 from zactor.errors import UserError
 from zactor.message import encode
-from zactor.replication.election_log import LOUD_ANSWERS, ElectionLog
-from zactor.replication.log_comparison import COMMITTED, STORED, LogWindow, compared
-from zactor.replication.log_pages import PAGE_SIZE, ListedEntry, LogOutline, QuorumRule, ReadLog, page_of
+from zactor.replication.consensus.election_log import LOUD_ANSWERS, ElectionLog
+from zactor.replication.log.log_comparison import COMMITTED, STORED, LogWindow, compared
+from zactor.replication.log.log_pages import PAGE_SIZE, ListedEntry, LogOutline, QuorumRule, ReadLog, page_of
 from zactor.topology.model import Instance
 
 pytestmark = pytest.mark.costly

@@ -22,14 +22,14 @@ from nodes.raft.messages import TakeSnapshotNow
 from tests.nodes.raft.group import entry
 from tests.replication.test_log_listing import ALGORITHMS, PEERS, Write, begin, both, folder_of, shown
 from zactor import Refused
-from zactor.cli.log_listing import LogQuery, PeerLog, list_log, log_in_folder
-from zactor.debug.commands import NO_MACHINE
+from zactor.cli.output.log_listing import LogQuery, PeerLog, list_log, log_in_folder
+from zactor.debug.display.commands import NO_MACHINE
 from zactor.errors import UserError
-from zactor.home.folders import home_of
+from zactor.live.home.folders import home_of
 from zactor.message import encode
-from zactor.replication.identity import PeerMemory, new_identity
-from zactor.replication.identity_file import IDENTITY
-from zactor.replication.log_pages import PAGE_ENTRIES_MAX, LogOutline, LogPage, QuorumRule, ReadLog, StoredLog
+from zactor.replication.log.log_pages import PAGE_ENTRIES_MAX, LogOutline, LogPage, QuorumRule, ReadLog, StoredLog
+from zactor.replication.members.identity import PeerMemory, new_identity
+from zactor.replication.members.identity_file import IDENTITY
 from zactor.topology import read
 
 RAFT = ALGORITHMS["raft.peer"]._replace(kinds=("raft.peer",))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zactor.replication.logclock import DRAWN, LogClock
+from zactor.replication.requests.logclock import DRAWN, LogClock
 
 S = 10**9
 HOUR = 3600 * S

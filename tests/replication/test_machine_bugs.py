@@ -10,10 +10,10 @@ from tests.nodes.raft.peers import Await, Peers, Unknown
 from tests.replication.machines import Group, Tally, both
 from zactor import Entry, Refused, UserError
 from zactor.errors import Corrupt
-from zactor.replication.machine_guard import PART_SIZE_MAX, MachineBug, MachineGuard
+from zactor.replication.guards.machine_guard import PART_SIZE_MAX, MachineBug, MachineGuard
 from zactor.replication.messages import MachineFailed, Query, Submit, Unavailable
-from zactor.replication.session_records import encode_change, encode_open
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.session_records import encode_change, encode_open
+from zactor.replication.requests.sessions import Sessions
 from zactor.replication.statemachine import WatchAnswer, frozen_snapshot
 from zactor.testing.faults import Simulated
 from zactor.topology.read import load
@@ -265,7 +265,7 @@ def test_a_snapshot_with_yield_counts_no_command_twice(group_of, kind):
 
 @both
 def test_a_snapshot_that_is_read_for_long_begins_no_election(group_of, kind, monkeypatch):
-    monkeypatch.setattr("zactor.replication.snapshot_transfer.SLICE_PAUSE_S", 1.0)
+    monkeypatch.setattr("zactor.replication.log.snapshot_transfer.SLICE_PAUSE_S", 1.0)
     group = group_of(kind, tally_with(snapshot=yielding_snapshot), snapshot_bytes=600)
     group.do(b"1")
     elections = len(group.stage.logged("became_leader"))

@@ -10,10 +10,12 @@ import pytest
 from tests.nodes.raft.ledger import Ledger
 from tests.replication.machines import Tally
 from zactor.message import encode
-from zactor.replication import Entry, Submit, frozen_snapshot, machine_guard, session_records
-from zactor.replication.machine_guard import MachineBug, MachineGuard, Seal, async_methods
-from zactor.replication.parts import in_parts
-from zactor.replication.session_records import (
+from zactor.replication import Entry, Submit, frozen_snapshot
+from zactor.replication.guards import machine_guard
+from zactor.replication.guards.machine_guard import MachineBug, MachineGuard, Seal, async_methods
+from zactor.replication.log.parts import in_parts
+from zactor.replication.requests import session_records
+from zactor.replication.requests.session_records import (
     ANSWER_SIZE,
     Rest,
     SessionPart,
@@ -24,7 +26,7 @@ from zactor.replication.session_records import (
     encode_open,
     encode_skip,
 )
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.sessions import Sessions
 
 
 def guard_of(**members: Any) -> MachineGuard:

@@ -23,9 +23,9 @@ from tests.replication.puppets import NODES, PEER, entries
 from zactor import Down, Message, Ref, on
 from zactor.errors import DiskFull, Refused
 from zactor.replication import EndSession, NotLeader, OpenSession, Query, Renew, Submit, Watch
-from zactor.replication.judging import EachLineage
+from zactor.replication.consensus.judging import EachLineage
+from zactor.replication.log.saving import FULL_S, Full
 from zactor.replication.messages import FindTermStart, GiveUpState, Rewind, Unavailable
-from zactor.replication.saving import FULL_S, Full
 
 pytestmark = pytest.mark.costly
 

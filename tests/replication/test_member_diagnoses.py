@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from zactor.actor import NodeConfig
-from zactor.replication.diskpace import STALLED_NS, DiskPace
-from zactor.replication.doubts import doubt_of
-from zactor.replication.identity import PeerIdentity, renamed
-from zactor.replication.idle_settings import idle_settings_of_member
-from zactor.replication.resizing import ResizeVerdict, decide
+from zactor.replication.log.diskpace import STALLED_NS, DiskPace
+from zactor.replication.members.doubts import doubt_of
+from zactor.replication.members.identity import PeerIdentity, renamed
+from zactor.replication.members.idle_settings import idle_settings_of_member
+from zactor.replication.members.resizing import ResizeVerdict, decide
 from zactor.storage.length import EndDoubt
 
 

@@ -14,9 +14,9 @@ from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Peers
 from zactor.errors import AskTimeout
 from zactor.kernel.connections.progress import RATE_MIN
-from zactor.replication.admin import STATUS_S
-from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_SIZE_MAX, LATE_NS, SIZE_MIN, SendWindow
-from zactor.replication.laggards import OUTRUN
+from zactor.replication.clients.admin import STATUS_S
+from zactor.replication.consensus.inflight import FIRST_SIZE, INFLIGHT_SIZE_MAX, LATE_NS, SIZE_MIN, SendWindow
+from zactor.replication.consensus.laggards import OUTRUN
 from zactor.sim.world import Knobs
 from zactor.testing.faults import Simulated
 
@@ -185,7 +185,7 @@ def test_a_link_that_is_too_slow_for_the_writes_is_named_and_holds_nobody_up(
 def test_a_follower_needs_one_snapshot_while_the_writes_are_slower_than_its_link(
     stage: Simulated, kind: type[Peers], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zactor.replication.snapshot_transfer.SHARE", 8)
+    monkeypatch.setattr("zactor.replication.log.snapshot_transfer.SHARE", 8)
     far = FarPeer(stage, kind, snapshot_bytes=1 << 18, keep_bytes=0)
     far.miss([100_000] * 30)
 

@@ -6,10 +6,10 @@ import pytest
 
 from tests.replication.machines import Group, Tally, both
 from zactor import Actor, Message, Ref, Refused, on
-from zactor.replication import results
-from zactor.replication.lending import LOAN_NS, LendState, ReadLoan, borrow_state
-from zactor.replication.resizing import MayRestart, PeerStanding
-from zactor.replication.results import EntryResults
+from zactor.replication.guards import results
+from zactor.replication.guards.lending import LOAN_NS, LendState, ReadLoan, borrow_state
+from zactor.replication.guards.results import EntryResults
+from zactor.replication.members.resizing import MayRestart, PeerStanding
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly
@@ -121,7 +121,7 @@ def test_no_peer_may_restart_that_the_quorum_needs_now(group_of, kind):
 def test_a_loan_has_the_stored_and_the_present_state_in_pages_and_ends_when_nobody_reads_it(
     group_of, kind, monkeypatch
 ):
-    monkeypatch.setattr("zactor.replication.lending.CHUNK_SIZE", 3)
+    monkeypatch.setattr("zactor.replication.guards.lending.CHUNK_SIZE", 3)
     group = group_of(kind, Tally)
     group.do(b"1000000")
     leader = group.peers.leader()

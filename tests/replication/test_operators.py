@@ -20,12 +20,12 @@ from tests.nodes.raft.peers import Peers
 from zactor.errors import Refused
 from zactor.kernel.actors.topology_stamp import TopologyStamp
 from zactor.kernel.queries.inspection import early_warnings
-from zactor.replication.identity import renamed
-from zactor.replication.lineage import FLOOR_MAX, floor_above, next_lineage
+from zactor.replication.members.identity import renamed
+from zactor.replication.members.lineage import FLOOR_MAX, floor_above, next_lineage
+from zactor.replication.members.regrouping import LEAVING_NS, FollowNodes, Regrouping
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, Welcome, decide
 from zactor.replication.messages import Recover
-from zactor.replication.regrouping import LEAVING_NS, FollowNodes, Regrouping
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome, decide
-from zactor.replication.session_records import SKIPPED
+from zactor.replication.requests.session_records import SKIPPED
 from zactor.sim.disk import Files
 from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking

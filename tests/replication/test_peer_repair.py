@@ -11,10 +11,10 @@ from nodes.raft.messages import RaftStatus, Status
 from tests.replication.scripted import HELD, ScriptedCaller
 from zactor.errors import AskTimeout, ConnectionLost, Refused, UserError
 from zactor.message import Ref
-from zactor.replication import admin
-from zactor.replication.admin import AWAY_S, CHANGE_S, STATUS_S, is_silence
+from zactor.replication.clients import admin
+from zactor.replication.clients.admin import AWAY_S, CHANGE_S, STATUS_S, is_silence
+from zactor.replication.members.resizing import ResizeVerdict, Welcome
 from zactor.replication.messages import RECOVER_S, GiveUpState, PrepareRepair, RepairPrepared, Unavailable
-from zactor.replication.resizing import ResizeVerdict, Welcome
 
 WHOLE = RaftStatus("", "follower", 1, "", 0, 0, 0, applied=5, digest=0, members=Members(()))
 BEHIND = replace(WHOLE, applied=4)

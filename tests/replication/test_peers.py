@@ -11,9 +11,9 @@ from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Await, Do, Open, Peers, Unknown
 from zactor.errors import AskTimeout, Failure
 from zactor.message import decoder
-from zactor.replication.logfiles import LogFiles
+from zactor.replication.log.logfiles import LogFiles
+from zactor.replication.log.snapshot_transfer import CHUNK_S
 from zactor.replication.messages import Deposed, NoSpace, NotLeader, Query, Submit, Unavailable
-from zactor.replication.snapshot_transfer import CHUNK_S
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from zactor import Actor, method
-from zactor.replication.election_log import LOUD_ATTEMPTS, ElectionLog
-from zactor.replication.routine_log import RoutineLog
+from zactor.replication.consensus.election_log import LOUD_ATTEMPTS, ElectionLog
+from zactor.replication.consensus.routine_log import RoutineLog
 from zactor.sim.virtual import Virtual
 
 

@@ -12,11 +12,11 @@ from nodes.raft.messages import Appended, HeartbeatReply, TimeoutNow
 from nodes.raft.regrouping import RaftRegrouping
 from tests.nodes.raft.alone import SETTINGS, Alone
 from zactor.kernel.actors.topology_stamp import TopologyStamp
-from zactor.replication.identity import PeerMemory
-from zactor.replication.idle_settings import wrong_settings
-from zactor.replication.membership import KeptOut
-from zactor.replication.regrouping import LEAVING_NS, SILENT_TIMEOUTS
-from zactor.replication.resizing import ResizeVerdict, decide
+from zactor.replication.members.identity import PeerMemory
+from zactor.replication.members.idle_settings import wrong_settings
+from zactor.replication.members.membership import KeptOut
+from zactor.replication.members.regrouping import LEAVING_NS, SILENT_TIMEOUTS
+from zactor.replication.members.resizing import ResizeVerdict, decide
 
 TIMEOUT_NS = SETTINGS.election_timeout_ns
 STAMP = TopologyStamp(series=5, number=2)

@@ -9,11 +9,11 @@ import pytest
 
 from tests.nodes.raft.ledger import Ledger
 from zactor.errors import Overloaded
-from zactor.replication import replica
-from zactor.replication.batches import Proposed
 from zactor.replication.messages import EndSession, NotLeader, Renew, SessionExpired, Submit
-from zactor.replication.replica import BATCH_SIZE, CallbackAnswer, PendingChange, RequestHandler
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests import replica
+from zactor.replication.requests.batches import Proposed
+from zactor.replication.requests.replica import BATCH_SIZE, CallbackAnswer, PendingChange, RequestHandler
+from zactor.replication.requests.sessions import Sessions
 
 LEASE_NS = 800
 BEAT_NS = LEASE_NS // 8

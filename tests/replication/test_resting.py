@@ -8,7 +8,7 @@ from nodes.paxos import PaxosPeer
 from nodes.raft import RaftPeer
 from zactor import Actor, Message, Replicated, on
 from zactor.replication import LetGo, OpenSession
-from zactor.replication.regrouping import LEAVING_NS
+from zactor.replication.members.regrouping import LEAVING_NS
 
 pytestmark = pytest.mark.parametrize("kind", [RaftPeer, PaxosPeer])
 

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from zactor.debug.alone import ReplayWorld, SimulatedReplayWorld
-from zactor.replication.restore_faults import NO_FAILURE, drawn_failure
+from zactor.debug.replays.alone import ReplayWorld, SimulatedReplayWorld
+from zactor.replication.log.restore_faults import NO_FAILURE, drawn_failure
 
 
 @pytest.mark.parametrize(("world", "count", "left"), [(ReplayWorld, NO_FAILURE, [2]), (SimulatedReplayWorld, 2, [])])

@@ -11,11 +11,11 @@ import pytest
 
 from tests.nodes.raft.disks import Done, StepDisk, run
 from zactor.errors import AskTimeout, DiskFull, Refused
-from zactor.replication import bootstrap
-from zactor.replication.bootstrap import DOUBT_TIMEOUTS, Founding, Inquire, Seek
-from zactor.replication.doubts import TORN_PATIENCE_NS
-from zactor.replication.identity import PeerIdentity, PeerMemory
-from zactor.replication.identity_file import IdentityFile, recall, write_down
+from zactor.replication.members import bootstrap
+from zactor.replication.members.bootstrap import DOUBT_TIMEOUTS, Founding, Inquire, Seek
+from zactor.replication.members.doubts import TORN_PATIENCE_NS
+from zactor.replication.members.identity import PeerIdentity, PeerMemory
+from zactor.replication.members.identity_file import IdentityFile, recall, write_down
 from zactor.replication.messages import Unavailable
 from zactor.storage.length import EndDoubt
 from zactor.storage.setbacks import Setback

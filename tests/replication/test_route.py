@@ -6,8 +6,8 @@ from typing import Any
 
 from zactor.errors import AskTimeout, ConnectionLost
 from zactor.message import Ref
+from zactor.replication.clients.route import AVOIDED_NS, FIRST_ATTEMPT_S, FIRST_ATTEMPT_S_MAX, SUSPECTED_TIMES, Route
 from zactor.replication.messages import NotLeader
-from zactor.replication.route import AVOIDED_NS, FIRST_ATTEMPT_S, FIRST_ATTEMPT_S_MAX, SUSPECTED_TIMES, Route
 
 A, B, C = (Ref[Any](name) for name in "abc")
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from zactor.errors import DiskFull
-from zactor.replication.saving import Saving
+from zactor.replication.log.saving import Saving
 
 
 def ignore(*_values: object, **_fields: object) -> None:

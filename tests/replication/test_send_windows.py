@@ -6,10 +6,11 @@ import pytest
 
 from zactor.errors import Corrupt
 from zactor.message import encode
-from zactor.replication import inflight, log_pages
-from zactor.replication.batches import BEHIND_NS_MIN, BULK_SIZE, CommandBatch, decode_batch, encode_batch
-from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_MAX, LATE_NS, SIZE_MIN, SOON_NS, SendWindow
-from zactor.replication.log_pages import ListedEntry, LogOutline, page_of
+from zactor.replication.consensus import inflight
+from zactor.replication.consensus.inflight import FIRST_SIZE, INFLIGHT_MAX, LATE_NS, SIZE_MIN, SOON_NS, SendWindow
+from zactor.replication.log import log_pages
+from zactor.replication.log.log_pages import ListedEntry, LogOutline, page_of
+from zactor.replication.requests.batches import BEHIND_NS_MIN, BULK_SIZE, CommandBatch, decode_batch, encode_batch
 
 
 @pytest.mark.parametrize("sign", [1, -1])

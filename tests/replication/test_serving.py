@@ -9,13 +9,13 @@ import pytest
 
 from tests.nodes.raft.ledger import Ledger
 from zactor.kernel.hooks import OwnerHooks
-from zactor.replication.batches import decode_batch, encode_batch
 from zactor.replication.driver import CoreDriver
-from zactor.replication.identity import PeerMemory
+from zactor.replication.members.identity import PeerMemory
 from zactor.replication.messages import Deposed, NoSpace, NotLeader, Unavailable, Watch
-from zactor.replication.replica import CallbackAnswer, PendingChange
-from zactor.replication.service import OVERLAP, Service
-from zactor.replication.session_records import encode_own
+from zactor.replication.requests.batches import decode_batch, encode_batch
+from zactor.replication.requests.replica import CallbackAnswer, PendingChange
+from zactor.replication.requests.service import OVERLAP, Service
+from zactor.replication.requests.session_records import encode_own
 
 S = 10**9
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
 from zactor.replication.messages import WINDOW, OutOfWindow, SessionExpired, Submit
-from zactor.replication.session_records import (
+from zactor.replication.requests.session_records import (
     PART_SIZE,
     count_commands,
     encode_change,
@@ -22,7 +22,7 @@ from zactor.replication.session_records import (
     encode_own,
     encode_skip,
 )
-from zactor.replication.sessions import Answer, Sessions, Standing
+from zactor.replication.requests.sessions import Answer, Sessions, Standing
 from zactor.replication.statemachine import Entry
 
 

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from zactor import Actor, Message, Ref, on
-from zactor.replication.waiting import TICK_S, AnswerWaiter
+from zactor.replication.clients.waiting import TICK_S, AnswerWaiter
 
 
 class Nap(Message[None]):

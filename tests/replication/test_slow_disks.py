@@ -7,7 +7,7 @@ import pytest
 from tests.launchers.shardkeepers import Add
 from tests.replication.groups import KINDS, NAMES, group, leader_of
 from zactor import Failure
-from zactor.live.disk import DiskWarnings
+from zactor.live.state.disk import DiskWarnings
 
 pytestmark = pytest.mark.costly
 

@@ -16,11 +16,12 @@ from tests.replication import puppets
 from tests.replication.puppets import NODES, slow_down
 from zactor.errors import Refused
 from zactor.message import encode
-from zactor.replication import LogFiles, frozen_snapshot, snapshot_transfer
+from zactor.replication import LogFiles, frozen_snapshot
+from zactor.replication.log import snapshot_transfer
+from zactor.replication.log.snapshot_transfer import DamagedSnapshot
+from zactor.replication.log.snapshots import write_snapshot
 from zactor.replication.messages import PrepareRepair
-from zactor.replication.sessions import Sessions
-from zactor.replication.snapshot_transfer import DamagedSnapshot
-from zactor.replication.snapshots import write_snapshot
+from zactor.replication.requests.sessions import Sessions
 
 show_of = puppets.show_of
 

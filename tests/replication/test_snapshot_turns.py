@@ -12,9 +12,9 @@ import pytest
 
 from tests.nodes.raft.ledger import Ledger
 from zactor.errors import AskTimeout, DiskFull, Refused
-from zactor.replication import snapshot_transfer
-from zactor.replication.sessions import Sessions
-from zactor.replication.snapshot_transfer import JOURNAL_SIZE_MAX, SHARE, SendSnapshot, Snapshots, TakeSnapshot
+from zactor.replication.log import snapshot_transfer
+from zactor.replication.log.snapshot_transfer import JOURNAL_SIZE_MAX, SHARE, SendSnapshot, Snapshots, TakeSnapshot
+from zactor.replication.requests.sessions import Sessions
 
 FILE = b"0123456789"
 LAST_CHUNK = SimpleNamespace(number=1, offset=0, size=len(FILE), data=FILE)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.nodes.kv.cluster import KINDS, Town
-from zactor.debug.commands import NO_MACHINE, paxos_commands, raft_commands
-from zactor.replication.log_pages import ReadLog
+from zactor.debug.display.commands import NO_MACHINE, paxos_commands, raft_commands
+from zactor.replication.log.log_pages import ReadLog
 from zactor.replication.messages import Recover
 from zactor.sim.heap import WALL_NS
 from zactor.testing.faults import Simulated

@@ -10,9 +10,9 @@ from nodes.paxos.messages import PrepareSlots
 from nodes.raft.messages import RequestVote, TimeoutNow
 from tests.nodes.paxos.test_counting import NOW_NS, peer, promise_of, stand
 from zactor import Actor, method
-from zactor.replication.doubts import ElectionDoubt
-from zactor.replication.election_log import LOUD_ANSWERS, ROW_GAP_NS, ElectionLog
-from zactor.replication.peering import DISK_IS_FULL, IS_IN_DOUBT
+from zactor.replication.consensus.election_log import LOUD_ANSWERS, ROW_GAP_NS, ElectionLog
+from zactor.replication.consensus.peering import DISK_IS_FULL, IS_IN_DOUBT
+from zactor.replication.members.doubts import ElectionDoubt
 
 PREPARE = PrepareSlots(ballot=Ballot(9, "p0"), first_slot=1)
 

@@ -11,11 +11,11 @@ import pytest
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import items_of
 from zactor.errors import AskTimeout, Overloaded
-from zactor.replication import reads
-from zactor.replication.machine_guard import MachineGuard
+from zactor.replication.guards.machine_guard import MachineGuard
 from zactor.replication.messages import NotLeader, Query, Unavailable, Watch
-from zactor.replication.reads import NEVER_NS, WAIT_NS, Reads
-from zactor.replication.replica import CallbackAnswer
+from zactor.replication.requests import reads
+from zactor.replication.requests.reads import NEVER_NS, WAIT_NS, Reads
+from zactor.replication.requests.replica import CallbackAnswer
 from zactor.replication.statemachine import Entry
 
 LINEARIZABLE = Query(body=b"")

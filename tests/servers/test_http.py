@@ -17,7 +17,7 @@ import pytest
 from tests.live.running import PATIENCE_S
 from tests.nodes.gateway.serving import make_certificate
 from tests.system.counters import has_counters as has_counters
-from zactor.live.listeners import listen
+from zactor.live.ports.listeners import listen
 from zactor.servers.http import connection as httpconnection
 from zactor.servers.http import readers as httpreaders
 from zactor.servers.http import server as httpserver

@@ -14,7 +14,7 @@ from zactor.actor import Actor, on
 from zactor.errors import Failure
 from zactor.judges.workload import Workload
 from zactor.message import Message, Ref, Refs
-from zactor.replication.inflight import SendWindow
+from zactor.replication.consensus.inflight import SendWindow
 from zactor.sim import runner
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.world import Log

@@ -6,7 +6,7 @@ from unittest.mock import Mock, call
 
 import pytest
 
-from zactor.sim.async_steps import STEP_LOOPS, LoopOnDemand
+from zactor.sim.calls.async_steps import STEP_LOOPS, LoopOnDemand
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import pdb
 
-from zactor.sim.escapes import guarded
+from zactor.sim.guards.escapes import guarded
 
 
 def test_pdb_stops_in_a_simulation_and_is_no_escape() -> None:

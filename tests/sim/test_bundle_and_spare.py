@@ -8,7 +8,7 @@ import pytest
 
 from tests.protocols.bugs import Case
 from zactor.sim import runner
-from zactor.sim.bundle import Bundle, read_bundle
+from zactor.sim.results.bundle import Bundle, read_bundle
 from zactor.topology.read import load
 
 pytestmark = pytest.mark.costly

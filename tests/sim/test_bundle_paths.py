@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.pages import ROOT
-from zactor.sim.bundle import read_bundle
+from zactor.sim.results.bundle import read_bundle
 
 CONFIGS = ROOT / "configs"
 

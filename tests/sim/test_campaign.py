@@ -14,7 +14,7 @@ from zactor.cli.campaigns.seeds import SeedReport
 from zactor.cli.campaigns.summary import never_seen, summary
 from zactor.cli.main import run as zactor
 from zactor.sim import runner
-from zactor.sim.bundle import read_bundle
+from zactor.sim.results.bundle import read_bundle
 from zactor.sim.runner import SeedResult
 
 pytestmark = pytest.mark.costly

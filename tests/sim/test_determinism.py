@@ -17,8 +17,8 @@ import pytest
 
 from tests.sim.stage import Register, topology
 from zactor.actor import Actor
-from zactor.plugins import registry
-from zactor.sim.determinism import escapes_in, escapes_of
+from zactor.sim.guards.determinism import escapes_in, escapes_of
+from zactor.topology.plugins import registry
 from zactor.topology.read import load
 
 CONFIGS = Path(__file__).parents[2] / "configs"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zactor.judges.history import History
-from zactor.sim.timelines import LostSpan, timelines
+from zactor.sim.faults.timelines import LostSpan, timelines
 
 
 def test_only_a_late_answer_across_the_discard_counts_as_unknown() -> None:

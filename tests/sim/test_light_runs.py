@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from tests.protocols.bugs import Case
 from zactor.cli.main import run as zactor
 from zactor.sim import runner
-from zactor.sim.bundle import read_bundle
 from zactor.sim.heap import START_NS
 from zactor.sim.light.world import LightNetwork
+from zactor.sim.results.bundle import read_bundle
+from zactor.sim.results.shrink import shrink
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.seed import search
 from zactor.sim.search.tactics import WATCHING, draw_tactics
-from zactor.sim.shrink import shrink
 from zactor.topology.read import load
 
 pytestmark = pytest.mark.costly
@@ -360,7 +360,7 @@ def test_a_find_shrinks_mostly_by_light_runs(tmp_path, monkeypatch):
     topology = load(Case("paxos", "counts_old_promise").write(tmp_path))
     plan, result, *_ = first_find(topology)
     ordinary = []
-    monkeypatch.setattr("zactor.sim.shrink.run", lambda *a, **k: ordinary.append(a) or runner.run(*a, **k))
+    monkeypatch.setattr("zactor.sim.results.shrink.run", lambda *a, **k: ordinary.append(a) or runner.run(*a, **k))
 
     found = shrink(topology, plan, result, 60)
 

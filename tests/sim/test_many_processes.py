@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from zactor.kernel.delivery.peers import Peers
-from zactor.sim import swarm
+from zactor.sim.faults import swarm
 from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import MANY_PROCESSES, Knobs, Simulation

@@ -12,10 +12,11 @@ from nodes.hello import Greeter
 from tests.support.trials import ROOT
 from zactor.errors import UserError
 from zactor.kernel.formats.wire import BULK, MAIL
-from zactor.sim import runner, swarm
+from zactor.sim import runner
+from zactor.sim.faults import swarm
+from zactor.sim.faults.nemesis import Nemesis
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher
-from zactor.sim.nemesis import Nemesis
 from zactor.sim.network import HANDSHAKE_TRIPS
 from zactor.sim.world import Knobs, Simulation
 from zactor.testing.faults import Simulated

@@ -9,8 +9,8 @@ import pytest
 
 from tests.launchers.virtual_runs import built, node
 from zactor.kernel.formats.wire import MAIL
+from zactor.sim.faults.nemesis import FaultBudget
 from zactor.sim.heap import SECOND_NS
-from zactor.sim.nemesis import FaultBudget
 from zactor.sim.world import INLINE_BYTES, Knobs, Simulation
 from zactor.topology.trials import Fault
 from zactor.world import Append, Read, Sync, Write

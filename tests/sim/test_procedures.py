@@ -9,7 +9,7 @@ from tests.support.trials import ROOT, verdict_of
 from zactor.errors import UserError
 from zactor.judges.history import History
 from zactor.sim import runner
-from zactor.sim.timelines import LostSpan, timelines
+from zactor.sim.faults.timelines import LostSpan, timelines
 from zactor.topology.read import load, read
 from zactor.topology.trials import OPERATIONS
 

@@ -22,9 +22,9 @@ from zactor.actor import Actor, on
 from zactor.errors import UserError
 from zactor.message import Message, Opaque
 from zactor.sim import runner
-from zactor.sim.bundle import Bundle, read_bundle
-from zactor.sim.escapes import guarded
-from zactor.sim.shrink import shrink
+from zactor.sim.guards.escapes import guarded
+from zactor.sim.results.bundle import Bundle, read_bundle
+from zactor.sim.results.shrink import shrink
 from zactor.sim.trace import Trace
 from zactor.sim.world import Knobs, ProcessWorld, Simulation
 from zactor.testing import Simulated

@@ -14,11 +14,11 @@ from zactor.cli.campaigns.summary import summary
 from zactor.cli.main import run as zactor
 from zactor.errors import UserError
 from zactor.sim import runner
+from zactor.sim.results.shrink import shrink
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.novelty import Novelty
 from zactor.sim.search.seed import search
 from zactor.sim.search.short_runs import run_short
-from zactor.sim.shrink import shrink
 from zactor.topology.read import load
 from zactor.trials.chaos import schedule_of
 
@@ -437,7 +437,9 @@ def test_shrinking_does_not_trade_an_exception_for_another(trial, monkeypatch, a
     plan = runner.plan_of(topology, 1)
     first = raising(actor, "KeyError", "totals.py:22")
     other = raising(f"{actor}1", kind, place)
-    monkeypatch.setattr("zactor.sim.shrink.run", lambda _topology, tried, *_, **__: first if tried.faults else other)
+    monkeypatch.setattr(
+        "zactor.sim.results.shrink.run", lambda _topology, tried, *_, **__: first if tried.faults else other
+    )
 
     found = shrink(topology, plan, first)
 

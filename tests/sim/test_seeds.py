@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from zactor.sim.bundle import read_bundle
+from zactor.sim.results.bundle import read_bundle
 from zactor.sim.runner import run
 
 ROOT = Path(__file__).parents[2]

@@ -3,7 +3,7 @@
 import importlib.util
 import sys
 
-from zactor.sim.shared_variables import SharedVariable, VariableWatch
+from zactor.sim.guards.shared_variables import SharedVariable, VariableWatch
 
 
 def test_a_file_that_is_imported_under_two_names_has_changed_only_where_it_was_written(tmp_path, monkeypatch):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.sim import stage
 from tests.trials import tanks
 from zactor.sim import runner
-from zactor.sim.shrink import shrink
+from zactor.sim.results.shrink import shrink
 
 pytestmark = pytest.mark.costly
 

@@ -9,8 +9,8 @@ from types import ModuleType
 
 import pytest
 
-from zactor.sim import waiting_steps
-from zactor.sim.waiting_steps import may_ask
+from zactor.sim.calls import waiting_steps
+from zactor.sim.calls.waiting_steps import may_ask
 
 
 class Attempt:

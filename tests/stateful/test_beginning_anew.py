@@ -9,7 +9,7 @@ import pytest
 from tests.live.conftest import runtime
 from tests.live.running import tried, zactor
 from zactor import Client, WrongOffset
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 __all__ = ["runtime"]
 

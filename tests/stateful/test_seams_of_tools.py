@@ -7,12 +7,11 @@ import sys
 
 import pytest
 
-from zactor import AnswerErased, IdempotencyKeyReused, NoSuchEntity, RunNotReplayable, RunParked
+from zactor import AnswerErased, IdempotencyKeyReused, NoSuchEntity, RunNotReplayable, RunParked, seams
 from zactor.cli import main, node_reports
-from zactor.debug import envelopes
-from zactor.debug.formatting import Contents
+from zactor.debug.display import envelopes
+from zactor.debug.display.formatting import Contents
 from zactor.message import Message, encode
-from zactor.seams import shipped
 from zactor.stateful.workflows.messages import start_of
 
 pytestmark = pytest.mark.costly
@@ -27,7 +26,7 @@ from nodes.hello import Greet, Greeter
 from zactor.cli.commands import lost, ps, replay, trace, view, why
 from zactor.cli.main import stand_ins
 from zactor.clients.platform_calls import CLIENT_CALLS
-from zactor.debug.formatting import Contents
+from zactor.debug.display.formatting import Contents
 from zactor.errors import Failure, Refused
 from zactor.testing.stage import in_virtual_time
 
@@ -52,7 +51,7 @@ class Buy(Message[None]):
 
 @pytest.fixture
 def without_platform(monkeypatch):
-    monkeypatch.setattr(shipped, "PLUGINS", ("zactor.deleted",))
+    monkeypatch.setattr(seams, "PLUGINS", ("zactor.deleted",))
     for seam in (envelopes.ENVELOPE_FORMS, node_reports.PARKED_COMMANDS):
         monkeypatch.setattr(seam, "_provider", None)
 

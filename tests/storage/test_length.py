@@ -10,7 +10,7 @@ from tests.launchers import shardkeepers
 from tests.launchers.shardkeepers import Add
 from tests.replication.groups import KINDS, NAMES, group
 from zactor import Failure
-from zactor.replication.doubts import TORN_PATIENCE_NS
+from zactor.replication.members.doubts import TORN_PATIENCE_NS
 from zactor.sim.disk import Files
 from zactor.storage.journal import HEADER, scan
 from zactor.storage.length import parse_length

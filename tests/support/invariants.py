@@ -141,7 +141,7 @@ _OF_OTHER_THREADS = (
     "zactor.clients.blocking",
     "zactor.clients.client_thread",
     "zactor.launchers.launch",
-    "zactor.live.watchdog",
+    "zactor.live.monitoring.watchdog",
 )
 _CALLBACKS = (MethodType, functools.partial)
 

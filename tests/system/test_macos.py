@@ -229,9 +229,9 @@ from nodes.files.s3.cli import _in_memory
 from nodes.kv.cli_lock import hold
 from zactor import UserError
 from zactor.servers.http.access import cannot_listen
-from zactor.live.datagrams import _membership
-from zactor.live.listeners import borrowed
-from zactor.live.port_sockets import SocketFile
+from zactor.live.ports.datagrams import _membership
+from zactor.live.ports.listeners import borrowed
+from zactor.live.ports.port_sockets import SocketFile
 for call in (
     lambda: asyncio.run(hold(None, b"name", b"", 1, None, ["true"], print)),
     lambda: asyncio.run(borrowed("no-lender", "192.0.2.1", 80, "").__aenter__()),

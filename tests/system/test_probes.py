@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.live, pytest.mark.costly]
 
 PROGRAM = """
 import asyncio, os, select, socket, subprocess
-from zactor.live.datagrams import LiveUdpPort
+from zactor.live.ports.datagrams import LiveUdpPort
 from zactor.system import probes, processes, sockets
 
 listener = socket.create_server(("127.0.0.1", 0))

@@ -25,7 +25,7 @@ ALLOWED = {
         "zactor/cli/launch.py",
         "zactor/cli/replay_crashes.py",
         "zactor/live/prepared.py",
-        "zactor/plugins/apart.py",
+        "zactor/topology/plugins/apart.py",
     },
 }
 

@@ -9,9 +9,9 @@ import pytest
 
 from tests.nodes.gateway.serving import make_certificate
 from zactor import UserError
-from zactor.home.keyfile import KeyFile, KeyHome
-from zactor.plugins import registry
+from zactor.live.home.keyfile import KeyFile, KeyHome
 from zactor.servers.http.access import read_certificate
+from zactor.topology.plugins import registry
 from zactor.version import VERSION
 
 SENTENCE = "on Windows, install and run zactor inside WSL, which `wsl --install` sets up"

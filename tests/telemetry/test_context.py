@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from nodes.balancer.actor import Broker
-from tests.tracing.traced import (
+from tests.telemetry.traced import (
     OTHER,
     OURS,
     PARENT_ID,

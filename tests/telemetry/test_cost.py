@@ -9,8 +9,8 @@ from opentelemetry import trace as api
 
 from tests.counters.core import Add, Ask, Tally
 from tests.counters.stage import COUNTS_CALLS, USUAL, CountingStage
-from tests.tracing.traced import UNSAMPLED, Traced
-from zactor.tracing.current import span_context_of
+from tests.telemetry.traced import UNSAMPLED, Traced
+from zactor.telemetry.current import span_context_of
 
 RATIO_MAX = 1.15
 COUNT = 100

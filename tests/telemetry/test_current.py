@@ -8,11 +8,11 @@ import pytest
 from opentelemetry import trace as api
 from opentelemetry.sdk.trace import TracerProvider
 
-from tests.tracing.traced import OTHER, SAMPLED, UNSAMPLED, current
-from zactor.tracing.current import caller_trace, make_current, outgoing, span_context_of, trace_of
-from zactor.tracing.replayed import ReplayedCode, replayed_code
-from zactor.tracing.spans import SpanMaker
-from zactor.tracing.w3c import FLAGS_AT
+from tests.telemetry.traced import OTHER, SAMPLED, UNSAMPLED, current
+from zactor.telemetry.current import caller_trace, make_current, outgoing, span_context_of, trace_of
+from zactor.telemetry.replayed import ReplayedCode, replayed_code
+from zactor.telemetry.spans import SpanMaker
+from zactor.telemetry.w3c import FLAGS_AT
 
 OWN = SAMPLED[:16] + b"own span" + SAMPLED[FLAGS_AT:]
 

@@ -8,7 +8,7 @@ import pytest
 from opentelemetry.sdk.trace import sampling
 from opentelemetry.trace import StatusCode
 
-from tests.tracing.traced import (
+from tests.telemetry.traced import (
     OTHER,
     OURS,
     SAMPLED,

@@ -11,8 +11,8 @@ import pytest
 
 from tests.support.scripts import own_modules
 from zactor import UserError
-from zactor.live import telemetry
-from zactor.tracing.variables import EXPORTERS, SETUP, asking_variable, exporter_names
+from zactor.live.output import telemetry
+from zactor.telemetry.variables import EXPORTERS, SETUP, asking_variable, exporter_names
 
 
 @pytest.fixture(autouse=True)

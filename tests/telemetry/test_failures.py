@@ -7,10 +7,10 @@ import traceback
 
 import pytest
 
-from tests.tracing.traced import TRACE_ID, Back, Look, Traced, failure_records
+from tests.telemetry.traced import TRACE_ID, Back, Look, Traced, failure_records
 from zactor import Actor, ActorFailed, Refused, Secret, Supervision, on
-from zactor.tracing.failures import COPIES_MAX, are_wanted, masked_copy, write_record
-from zactor.values import masking
+from zactor.telemetry.failures import COPIES_MAX, are_wanted, masked_copy, write_record
+from zactor.values.secrets import masking
 
 PASSWORD = "hunter2-of-tracing"
 

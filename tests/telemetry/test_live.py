@@ -19,10 +19,10 @@ from opentelemetry.sdk.trace import TracerProvider
 
 from tests.live.running import eventually
 from tests.nodes.gateway.serving import Served, gateway, served
-from tests.tracing.receivers import OtlpSpans, http_server, jaeger
-from tests.tracing.traced import PARENT_ID, TRACE_ID
+from tests.telemetry.receivers import OtlpSpans, http_server, jaeger
+from tests.telemetry.traced import PARENT_ID, TRACE_ID
 from zactor import Client
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = [pytest.mark.live, pytest.mark.extra, pytest.mark.platform]
 

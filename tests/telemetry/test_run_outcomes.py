@@ -6,7 +6,7 @@ import contextlib
 
 import pytest
 
-from tests.tracing.traced import SAMPLED, UNSAMPLED, Traced, failure_records
+from tests.telemetry.traced import SAMPLED, UNSAMPLED, Traced, failure_records
 from zactor import Attempt, Message, Refused, Workflow
 
 pytestmark = pytest.mark.platform

@@ -14,18 +14,19 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import SpanKind, StatusCode
 
 from nodes.gateway.zeromq import protocol
-from tests.tracing.test_export import no_variables as no_variables
-from tests.tracing.traced import PARENT_ID, SAMPLED, TRACE_ID, current
+from tests.telemetry.test_export import no_variables as no_variables
+from tests.telemetry.traced import PARENT_ID, SAMPLED, TRACE_ID, current
 from zactor import UserError
+from zactor.deploys.code import loaded_code
 from zactor.errors import is_own_module
 from zactor.launchers.remote.sources import gathered
-from zactor.live import telemetry
-from zactor.plugins import libraries, loaded_code
+from zactor.live.output import telemetry
 from zactor.servers.request_spans import beginning_for, end_http
+from zactor.telemetry.current import caller_trace
+from zactor.telemetry.spans import SpanMaker
+from zactor.telemetry.variables import asking_variable, exporter_names
+from zactor.topology.plugins import libraries
 from zactor.topology.read import read
-from zactor.tracing.current import caller_trace
-from zactor.tracing.spans import SpanMaker
-from zactor.tracing.variables import asking_variable, exporter_names
 
 ENDPOINT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
 

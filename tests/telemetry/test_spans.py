@@ -8,7 +8,7 @@ from opentelemetry.trace import SpanKind, StatusCode
 
 from nodes.balancer.actor import Broker
 from nodes.hello.actor import Greet, Greeter
-from tests.tracing.traced import OTHER, OURS, SAMPLED, UNSAMPLED, Back, Crowd, Do, Front, Look, Source, Traced, seen
+from tests.telemetry.traced import OTHER, OURS, SAMPLED, UNSAMPLED, Back, Crowd, Do, Front, Look, Source, Traced, seen
 from zactor import Actor, ActorFailed, Refused, method
 from zactor.kernel.cell import Mail
 from zactor.kernel.tracing import enter

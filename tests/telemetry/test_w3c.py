@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from zactor.tracing import w3c
+from zactor.telemetry import w3c
 
 IDS = "4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7"
 PARENT = f"00-{IDS}-01".encode()

@@ -11,7 +11,7 @@ from opentelemetry.sdk.trace import sampling
 from opentelemetry.trace import StatusCode
 
 from nodes.balancer.actor import Broker
-from tests.tracing.traced import (
+from tests.telemetry.traced import (
     OTHER,
     OURS,
     SAMPLED,
@@ -29,9 +29,9 @@ from tests.tracing.traced import (
     tracers,
 )
 from zactor import Actor, ActorFailed, AskTimeout, AsyncClient, Bulk, Later, Message, Ref, Topic, method, on
-from zactor.tracing.current import make_current
-from zactor.tracing.w3c import SPAN_ID_AT, STATE_AT
-from zactor.values.codec import packer
+from zactor.telemetry.current import make_current
+from zactor.telemetry.w3c import SPAN_ID_AT, STATE_AT
+from zactor.values.wire.codec import packer
 
 
 def test_each_call_of_a_client_has_the_context_of_its_task_and_leaves_none_behind(virtual):

@@ -1,4 +1,4 @@
-"""`python -m tests.tracing.timing` prints the CPU time of an ask without a context, with one, and with a span.
+"""`python -m tests.telemetry.timing` prints the CPU time of an ask without a context, with one, and with a span.
 
 A time is that of all processes that take part, with the export by OTLP, and the least of `ROUNDS`.
 """
@@ -13,11 +13,11 @@ from pathlib import Path
 from opentelemetry import trace as api
 
 from tests.nodes.gateway.serving import served
-from tests.tracing.receivers import http_server
-from tests.tracing.traced import SAMPLED, UNSAMPLED
+from tests.telemetry.receivers import http_server
+from tests.telemetry.traced import SAMPLED, UNSAMPLED
 from zactor import AsyncClient
-from zactor.plugins import registry
-from zactor.tracing.current import span_context_of
+from zactor.telemetry.current import span_context_of
+from zactor.topology.plugins import registry
 
 ROUNDS = 7
 COUNT = 500

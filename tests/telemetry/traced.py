@@ -14,9 +14,9 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from zactor import Actor, Message, Ref, Refused, Stream, Topic, link, on
 from zactor.kernel.caller import Caller
+from zactor.telemetry import w3c
+from zactor.telemetry.spans import SpanMaker
 from zactor.testing import Stage
-from zactor.tracing import w3c
-from zactor.tracing.spans import SpanMaker
 
 TRACE_ID = "4bf92f3577b34da6a3ce929d0e0e4736"
 PARENT_ID = "00f067aa0ba902b7"

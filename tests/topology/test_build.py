@@ -11,10 +11,10 @@ import pytest
 
 from zactor import Actor, Node, Topology
 from zactor.errors import UserError
-from zactor.plugins import registry
 from zactor.topology import build, model, read
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.placement import is_inline
+from zactor.topology.plugins import registry
 
 
 class Lone(Actor):

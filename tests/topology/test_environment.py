@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from zactor.cli.environment import renewed
+from zactor.deploys.releases.kept_topology import with_secrets, without_secrets
 from zactor.errors import UserError
-from zactor.launchers.releases.kept_topology import with_secrets, without_secrets
 from zactor.topology import read
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.environment import Environments

@@ -7,8 +7,8 @@ import jsonschema  # type: ignore[import-untyped]
 import pytest
 from ruamel.yaml import YAML
 
-from zactor.plugins import registry
 from zactor.topology import schema
+from zactor.topology.plugins import registry
 from zactor.topology.trials import FAULTS
 
 pytestmark = pytest.mark.costly

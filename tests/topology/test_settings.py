@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from zactor.actor import Actor
 from zactor.errors import UserError
-from zactor.plugins.settings import typed_settings
+from zactor.topology.plugins.settings import typed_settings
 from zactor.units import ByteSize, Duration
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.docs.pages import ROOT
-from zactor.launchers.rolling import holding_back, to_empty
+from zactor.deploys.rollout.rolling import holding_back, to_empty
 from zactor.topology.placement import staying
 from zactor.topology.read import read
 

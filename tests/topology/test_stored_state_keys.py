@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from zactor.sim.virtual import Virtual
 from zactor.topology.instances import add_instance, kinds_in
 from zactor.topology.read import read
-from zactor.values import droppable_fields
+from zactor.values.storing import droppable_fields
 
 HELLO = "name: t\nnodes: {a: {kind: hello.greeter}, b: {kind: hello.greeter}}\n"
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from tests.trials import tanks
 from zactor.cli.campaigns import failures
 from zactor.cli.main import run as zactor
-from zactor.sim.bundle import read_bundle
+from zactor.sim.results.bundle import read_bundle
 
 pytestmark = pytest.mark.costly
 

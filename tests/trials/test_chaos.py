@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from tests.live.running import PATIENCE_S, Launched, command, eventually, processes_here, stopped, zactor
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 
 pytestmark = pytest.mark.live
 

@@ -11,11 +11,11 @@ import pytest
 
 from tests.trials import tanks
 from zactor.cli.campaigns import changes
-from zactor.cli.change_texts import InputTexts
 from zactor.cli.main import run as zactor
-from zactor.debug.changes import Change
-from zactor.debug.snapshots import MISSING
-from zactor.debug.watch import WatchedInput
+from zactor.cli.output.change_texts import InputTexts
+from zactor.debug.changes.changes import Change
+from zactor.debug.changes.snapshots import MISSING
+from zactor.debug.replays.watch import WatchedInput
 from zactor.trials.rare_changes import ChangeRarity
 
 pytestmark = pytest.mark.costly

@@ -9,8 +9,8 @@ import uuid
 import pytest
 
 from zactor.cli.main import run
-from zactor.sim.effects import EffectGuard, effects_refused
-from zactor.sim.escapes import SimulationEscape, guarded
+from zactor.sim.guards.effects import EffectGuard, effects_refused
+from zactor.sim.guards.escapes import SimulationEscape, guarded
 from zactor.sim.heap import WALL_NS
 
 CHECKOUT = """\

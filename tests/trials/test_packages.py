@@ -12,10 +12,10 @@ import pytest
 
 from zactor import Actor, method
 from zactor.cli.main import run
-from zactor.debug.package_readings import UPTIME_NS, PackageReadings
-from zactor.sim.escapes import guarded
+from zactor.debug.replays.package_readings import UPTIME_NS, PackageReadings
+from zactor.sim.guards.escapes import guarded
+from zactor.sim.guards.package_world import PackageWorld
 from zactor.sim.heap import WALL_NS
-from zactor.sim.package_world import PackageWorld
 from zactor.testing import Simulated
 
 PACKAGE = """\

@@ -16,11 +16,11 @@ from numpy.typing import NDArray
 from pydantic import BaseModel
 
 from zactor import Actor, Failure, Message, Ref, Stream, Table, Topic, Workflow, on
-from zactor.contracts.inputs import accepted
-from zactor.contracts.model import AcceptFields
+from zactor.kernel.contracts.inputs import accepted
+from zactor.kernel.contracts.model import AcceptFields
 from zactor.message import Opaque
 from zactor.stateful.workflows.messages import RetryRun
-from zactor.values.codec import decoder, encoded, packed, read
+from zactor.values.wire.codec import decoder, encoded, packed, read
 
 Status = enum.Enum("Status", "NEW PAID PACKED SHIPPED DELIVERED RETURNED", module=__name__)
 LINES = 100

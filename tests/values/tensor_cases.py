@@ -23,10 +23,10 @@ from tests.debug.test_changes import changes_by
 from tests.docs.pages import examples, page_of
 from tests.stateful.durable.harness import Ground
 from zactor import Actor, ActorFailed, Bulk, Message, Ref, Stream, Table, TooLarge, Topic, on
-from zactor.contracts.outputs import rendered
-from zactor.debug.changes import ChangeFinder
-from zactor.debug.replay import Replay
+from zactor.debug.changes.changes import ChangeFinder
+from zactor.debug.replays.replay import Replay
 from zactor.errors import Unhandled
+from zactor.kernel.contracts.outputs import rendered
 from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Opaque
 from zactor.recording.file import Mapped, read
@@ -35,11 +35,13 @@ from zactor.recording.values import NotRecordable, freeze
 from zactor.sim.virtual import Virtual
 from zactor.stateful.sql.unpacking import StoredValues
 from zactor.topics import Interest
-from zactor.values import codec, stored, words
-from zactor.values.arrays import as_lists
-from zactor.values.bulk import copied_pieces, put_together, take_apart
-from zactor.values.comparing import same
-from zactor.values.exact import exact_json
+from zactor.values.arrays.arrays import as_lists
+from zactor.values.input import words
+from zactor.values.input.exact import exact_json
+from zactor.values.storing import stored
+from zactor.values.types.comparing import same
+from zactor.values.wire import codec
+from zactor.values.wire.bulk import copied_pieces, put_together, take_apart
 
 GRID = torch.arange(24.0).reshape(4, 6)
 COMPLEX = torch.tensor([1 + 2j, 3 - 4j])

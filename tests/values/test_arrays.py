@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, ActorFailed, Bulk, Message, Ref, Table, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import TooLarge, Unhandled
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.formats.wire import BULK, lane_of
@@ -25,8 +25,10 @@ from zactor.message import Opaque
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
-from zactor.values import arrays, codec, words
-from zactor.values.bulk import split, split_answer
+from zactor.values.arrays import arrays
+from zactor.values.input import words
+from zactor.values.wire import codec
+from zactor.values.wire.bulk import split, split_answer
 
 if HAS_PLATFORM:
     from tests.stateful.durable.harness import Ground
@@ -280,5 +282,5 @@ def test_json_has_nested_lists() -> None:
 
 
 def test_a_program_without_arrays_does_not_import_numpy() -> None:
-    code = "import sys, zactor.values.bulk, zactor.values.words; assert 'numpy' not in sys.modules"
+    code = "import sys, zactor.values.wire.bulk, zactor.values.input.words; assert 'numpy' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -16,7 +16,7 @@ from tests.stateful.durable.harness import Ground
 from tests.values.samples import module
 from zactor import Refused
 from zactor.stateful.durable.export import read_copy, write_copy
-from zactor.values import changes, droppable_fields, stored
+from zactor.values.storing import changes, droppable_fields, stored
 
 pytestmark = pytest.mark.platform
 

@@ -12,8 +12,7 @@ import msgspec
 import numpy as np
 import pytest
 
-from zactor.values.comparing import fits, same
-from zactor.values.secret import (
+from zactor.values.secrets.secret import (
     STEP_BYTES,
     Secret,
     blanked,
@@ -23,6 +22,7 @@ from zactor.values.secret import (
     marked,
     texts_of_secrets,
 )
+from zactor.values.types.comparing import fits, same
 
 
 class Point(msgspec.Struct):

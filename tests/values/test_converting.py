@@ -17,17 +17,18 @@ from typing_extensions import TypeAliasType, TypedDict
 
 from tests.values.test_words import actor_of
 from zactor import Duration, Secret, UserError
-from zactor.contracts.inputs import WrongField, accepted
+from zactor.kernel.contracts.inputs import WrongField, accepted
 from zactor.kernel.queries.describing import Write
 from zactor.kernel.queries.descriptions import FieldArgument
 from zactor.message import decoder
-from zactor.plugins import registry
-from zactor.plugins.settings import typed_settings
 from zactor.testing.stage import stage_settings
 from zactor.topology import model
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.settings import typed_settings
 from zactor.topology.read import read
-from zactor.values import codec, words
-from zactor.values.text import join
+from zactor.values.input import words
+from zactor.values.texts.text import join
+from zactor.values.wire import codec
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zactor.values.copying import copied, copier
+from zactor.values.wire.copying import copied, copier
 
 
 @dataclasses.dataclass(frozen=True)

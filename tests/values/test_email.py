@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import EmailStr, create_model, networks
 
-from zactor.values import models
+from zactor.values.types import models
 
 
 def test_an_email_travels_without_its_validator(monkeypatch):

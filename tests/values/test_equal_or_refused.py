@@ -17,9 +17,11 @@ from tests.values.samples import Money, module, picture
 from zactor import ActorFailed
 from zactor.message import detached
 from zactor.units import Duration, Nanoseconds
-from zactor.values import codec, stored, words
-from zactor.values.classes import without_imports
-from zactor.values.plain import Unkeepable
+from zactor.values.input import words
+from zactor.values.storing import stored
+from zactor.values.types.classes import without_imports
+from zactor.values.wire import codec
+from zactor.values.wire.plain import Unkeepable
 
 if HAS_PLATFORM:
     from tests.stateful.durable.harness import Ground

@@ -12,15 +12,16 @@ import pytest
 from tests.stateful.durable.harness import Ground
 from tests.values.samples import Row, changeable, module, picture, table
 from zactor import ActorFailed, Ref
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.message import detached
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.recording.values import decode_entries, freeze, thaw
 from zactor.sim.virtual import Virtual
 from zactor.stateful.durable.export import read_copy, write_copy
-from zactor.values import codec, stored
-from zactor.values.copying import copied
+from zactor.values.storing import stored
+from zactor.values.wire import codec
+from zactor.values.wire.copying import copied
 
 pytestmark = pytest.mark.platform
 

@@ -13,7 +13,7 @@ from tests.stateful.durable.harness import Ground
 from tests.values.samples import module, picture, table
 from tests.values.test_every_way import MORE, generated
 from zactor.stateful.durable.export import exact_attributes_of
-from zactor.values.exact import exact_json
+from zactor.values.input.exact import exact_json
 
 pytestmark = pytest.mark.platform
 

@@ -10,8 +10,9 @@ import pytest
 
 from nodes.gateway.http.problems import to_json
 from zactor import Actor, Message, Ref, Unhandled, on
-from zactor.contracts.outputs import form_of, rendered
-from zactor.values import stored, words
+from zactor.kernel.contracts.outputs import form_of, rendered
+from zactor.values.input import words
+from zactor.values.storing import stored
 
 NAME = os.fsdecode(b"caf\xe9.csv")
 

@@ -17,7 +17,7 @@ import pytest
 
 from tests.values.samples import module
 from zactor import Secret
-from zactor.values.fingerprints import digest_of_argument
+from zactor.values.storing.fingerprints import digest_of_argument
 
 
 class Nowhere:

@@ -18,7 +18,7 @@ from zactor.actor import describe
 from zactor.stateful.durable.attempt_hooks import hook_objection
 from zactor.stateful.introspection.step_functions import RealCall
 from zactor.stateful.workflows.result_types import result_type_of
-from zactor.values.hints import known_type, type_hints, written_annotations
+from zactor.values.types.hints import known_type, type_hints, written_annotations
 
 pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
@@ -213,14 +213,14 @@ def test_one_module_reads_the_annotations_of_users():
     files = [path for package in ("zactor", "nodes") for path in (ROOT / package).rglob("*.py")]
 
     assert {str(path.relative_to(ROOT / "zactor")) for path in files if reads.search(path.read_text())} == {
-        "cli/typer_internals.py",  # it reads those of commands, as typer has just done
-        "values/hints.py",
+        "cli/arguments/typer_internals.py",  # it reads those of commands, as typer has just done
+        "values/types/hints.py",
         "classes/method_messages.py",  # it only writes those of a new class
         "classes/class_line.py",  # it reads only the names of parameters
         "classes/allocation.py",  # it only shows a constructor to `inspect`
-        "sim/shared_variables.py",  # it reads only the names that zactor's own classes declare
-        "values/class_options.py",
-        "cli/flags.py",
-        "plugins/apart.py",
+        "sim/guards/shared_variables.py",  # it reads only the names that zactor's own classes declare
+        "values/types/class_options.py",
+        "cli/arguments/flags.py",
+        "topology/plugins/apart.py",
         "stateful/workflows/agents/steps.py",
     }

@@ -5,9 +5,9 @@ from typing import Annotated
 
 import pydantic
 
-from zactor.values.changes import Migration, shapes_of
-from zactor.values.codec import encoded, packed
-from zactor.values.sent_changes import read_changed
+from zactor.values.storing.changes import Migration, shapes_of
+from zactor.values.storing.sent_changes import read_changed
+from zactor.values.wire.codec import encoded, packed
 
 
 @dataclass

@@ -13,9 +13,9 @@ import pydantic
 import pytest
 from typing_extensions import TypedDict
 
-from zactor.values.changes import Migration, ShapeMismatch, classes_named_in, shapes_of
-from zactor.values.codec import encoded, packed
-from zactor.values.sent_changes import classes_in_type, read_changed
+from zactor.values.storing.changes import Migration, ShapeMismatch, classes_named_in, shapes_of
+from zactor.values.storing.sent_changes import classes_in_type, read_changed
+from zactor.values.wire.codec import encoded, packed
 
 pytestmark = pytest.mark.costly
 

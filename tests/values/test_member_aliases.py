@@ -4,7 +4,7 @@ from enum import Enum
 
 import pytest
 
-from zactor.values.members import UnknownMember, label_of, labelled_member
+from zactor.values.storing.members import UnknownMember, label_of, labelled_member
 
 
 def received(written, present, *, is_stored=False):

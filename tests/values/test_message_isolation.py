@@ -13,7 +13,7 @@ from zactor import Actor, Message, Overloaded, on
 from zactor.message import detached
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest
-from zactor.values import codec
+from zactor.values.wire import codec
 
 if HAS_PLATFORM:
     from tests.stateful.durable.harness import Do, Ground

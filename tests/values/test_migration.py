@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from tests.values.samples import module
-from zactor.values import droppable_fields, stored
-from zactor.values.changes import Migration, are_current, shapes_of
-from zactor.values.codec import encoded, packed
-from zactor.values.sent_changes import classes_in_type, read_changed
+from zactor.values.storing import droppable_fields, stored
+from zactor.values.storing.changes import Migration, are_current, shapes_of
+from zactor.values.storing.sent_changes import classes_in_type, read_changed
+from zactor.values.wire.codec import encoded, packed
 
 ROW = "from zactor import field\nclass Row(msgspec.Struct, array_like=True):\n    "
 STATUS = "S = enum.Enum('S', {!r})\n" + ROW + "a: {}"

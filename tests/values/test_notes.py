@@ -25,13 +25,13 @@ from pydantic import (
 )
 
 from zactor import Actor, Message, field, method
-from zactor.contracts.inputs import accepted
+from zactor.kernel.contracts.inputs import accepted
 from zactor.kernel.formats.wire import GATEWAY
 from zactor.sim.virtual import Virtual
-from zactor.values import stored
-from zactor.values.codec import decoder, encoded, packed, read
-from zactor.values.models import exact_dump
-from zactor.values.notes import GROWTH_MAX, own_size, without_notes
+from zactor.values.storing import stored
+from zactor.values.types.models import exact_dump
+from zactor.values.wire.codec import decoder, encoded, packed, read
+from zactor.values.wire.notes import GROWTH_MAX, own_size, without_notes
 
 
 class Color(enum.Enum):

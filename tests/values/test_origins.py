@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from zactor.values import codec, origins
+from zactor.values.wire import codec, origins
 
 GIFT = "import dataclasses, goods\n@dataclasses.dataclass\nclass Gift(goods.Item):\n    note: str\n"
 FILES = {

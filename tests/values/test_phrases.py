@@ -1,6 +1,6 @@
 """Counts, lists and long texts read the same in all of zactor's output."""
 
-from zactor.values.phrases import counted, cut_after, first_few, plural, shortened
+from zactor.values.texts.phrases import counted, cut_after, first_few, plural, shortened
 
 
 def test_only_a_count_of_one_is_singular():

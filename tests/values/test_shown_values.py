@@ -10,8 +10,9 @@ import pytest
 
 from tests.support.core_alone import HAS_PLATFORM
 from tests.values.samples import module
-from zactor.values import stored, words
-from zactor.values.secret import blanked, holds_secret
+from zactor.values.input import words
+from zactor.values.secrets.secret import blanked, holds_secret
+from zactor.values.storing import stored
 
 if HAS_PLATFORM:
     from tests.stateful.durable.harness import Ground

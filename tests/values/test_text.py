@@ -12,8 +12,8 @@ import pytest
 
 from zactor.cli.main import show_all
 from zactor.errors import UserError
-from zactor.values.text import harmless, lines_of, read_text, readable, text_of
-from zactor.values.words import lenient, plain
+from zactor.values.input.words import lenient, plain
+from zactor.values.texts.text import harmless, lines_of, read_text, readable, text_of
 
 NAME = os.fsdecode(b"caf\xe9.txt")
 

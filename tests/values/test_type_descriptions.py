@@ -11,8 +11,8 @@ from pydantic import BaseModel
 from typing_extensions import TypeAliasType, TypedDict
 
 from zactor import field
-from zactor.values.copying import may_change
-from zactor.values.type_descriptions import TYPES_MAX, describe_type
+from zactor.values.types.type_descriptions import TYPES_MAX, describe_type
+from zactor.values.wire.copying import may_change
 
 T = TypeVar("T")
 Verdict = enum.Enum("Verdict", {"APPROVED": 1, "DENIED": 2, "REFUSED": 2})

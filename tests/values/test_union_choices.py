@@ -13,8 +13,8 @@ import pytest
 from pydantic import PositiveFloat, PositiveInt
 
 from zactor import ByteSize, Duration
-from zactor.contracts.inputs import WrongField, accepted
-from zactor.values.words import typed
+from zactor.kernel.contracts.inputs import WrongField, accepted
+from zactor.values.input.words import typed
 
 SECOND = 10**9
 T = TypeVar("T")

@@ -6,8 +6,8 @@ import pickle
 
 import numpy as np
 
-from zactor.values.array_pieces import ArrayPiece
-from zactor.values.arrays import received
+from zactor.values.arrays.array_pieces import ArrayPiece
+from zactor.values.arrays.arrays import received
 
 
 def test_an_unpickled_array_is_copied_when_it_is_sent() -> None:

@@ -20,22 +20,23 @@ import pydantic
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.cli.message_args import build_message
+from zactor.cli.arguments.message_args import build_message
 from zactor.context import Later
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.errors import UserError
-from zactor.live.logs import Lines
+from zactor.live.output.logs import Lines
 from zactor.message import Message, Ref
-from zactor.plugins import registry
-from zactor.plugins.settings import typed_settings
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.topology import model
 from zactor.topology.build import Node, Topology, load
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.settings import typed_settings
 from zactor.topology.read import read as read_topology
 from zactor.units import ByteSize, Duration
-from zactor.values import codec, words
+from zactor.values.input import words
+from zactor.values.wire import codec
 
 T = TypeVar("T")
 

@@ -10,14 +10,14 @@ import pytest
 
 from tests.support.arrays import unguarded
 from zactor import Actor, Message, Ref, TooLarge, Topic, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.message import Opaque
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual
 from zactor.topics import Interest
-from zactor.values.bulk import copied_pieces, put_together, take_apart
-from zactor.values.codec import Unkeepable, decoder, encoded
+from zactor.values.wire.bulk import copied_pieces, put_together, take_apart
+from zactor.values.wire.codec import Unkeepable, decoder, encoded
 
 pytestmark = pytest.mark.costly
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from zactor import Actor, Message, Ref, Refused, on
-from zactor.live.logs import Lines
+from zactor.live.output.logs import Lines
 from zactor.recording.file import Mapped
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Outside, Virtual

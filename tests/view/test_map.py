@@ -15,9 +15,9 @@ from tests.docs.pages import ROOT
 from tests.view.browser import MISSING, PROGRAM, chromium, hits, opened, picture
 from tests.view.runs import NASTY, Go, record
 from tests.view.test_readers import ALWAYS
-from zactor.debug.messages import Ending
-from zactor.debug.run import RunFolder, RunNode
-from zactor.debug.spans import LogMark, Spans
+from zactor.debug.runs.messages import Ending
+from zactor.debug.runs.run import RunFolder, RunNode
+from zactor.debug.runs.spans import LogMark, Spans
 from zactor.kernel.formats.wire import gateway_prefix
 from zactor.message import format_id
 from zactor.view.document import document

@@ -15,7 +15,7 @@ from tests.cli.transcript import Place, lines_until
 from tests.trials import tanks
 from tests.view.browser import MISSING, PROGRAM, chromium, opened, picture
 from tests.view.test_page import card, one_file
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 from zactor.message import format_id
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]

@@ -20,7 +20,7 @@ from tests.docs.pages import ROOT
 from tests.nodes.raft.mutants import broken
 from tests.view.browser import MISSING, PHONE, PROGRAM, chromium, hits, opened, picture
 from tests.view.runs import NASTY, Go, record
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 from zactor.message import format_id
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]

@@ -17,14 +17,14 @@ from perfetto.protos.perfetto.trace.perfetto_trace_pb2 import Trace
 
 from tests.view.runs import NASTY, Go, record
 from zactor.debug import crashes
-from zactor.debug.diagram_steps import steps_of
-from zactor.debug.diff import first_difference
+from zactor.debug.display.diagram_steps import steps_of
 from zactor.debug.request.reading import read_request
 from zactor.debug.request.sentences import note_of
-from zactor.debug.run import RunFolder
-from zactor.debug.sim_info import TrialNote
-from zactor.debug.spans import LogMark, Spans
-from zactor.debug.trace import Traces
+from zactor.debug.runs.diff import first_difference
+from zactor.debug.runs.run import RunFolder
+from zactor.debug.runs.sim_info import TrialNote
+from zactor.debug.runs.spans import LogMark, Spans
+from zactor.debug.runs.trace import Traces
 from zactor.message import format_id
 from zactor.recording import scan
 from zactor.recording.extract import ActorExtract

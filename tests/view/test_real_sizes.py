@@ -12,8 +12,8 @@ from tests.cli.transcript import Place, lines_until
 from tests.view.browser import MISSING, PROGRAM, chromium, opened
 from tests.view.runs import Go, record
 from tests.view.test_readers import ALWAYS
-from zactor.debug.run import RunFolder
-from zactor.live.logs import Lines
+from zactor.debug.runs.run import RunFolder
+from zactor.live.output.logs import Lines
 from zactor.view.parts import Parts
 
 pytestmark = pytest.mark.extra

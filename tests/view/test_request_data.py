@@ -10,8 +10,8 @@ from tests.debug.planted import Plan, PlantedRun
 from tests.view.runs import Go, record
 from tests.view.test_readers import ALWAYS
 from zactor.debug.request.listing import requests_in
-from zactor.debug.run import RunFolder
-from zactor.debug.trace import Traces
+from zactor.debug.runs.run import RunFolder
+from zactor.debug.runs.trace import Traces
 from zactor.message import format_id
 from zactor.view import requests
 from zactor.view.parts import Parts

@@ -16,7 +16,7 @@ from tests.cli.transcript import Place, lines_until
 from tests.view.browser import MISSING, PROGRAM, chromium, opened, picture
 from tests.view.runs import NASTY, Go, record
 from tests.view.test_page import one_file
-from zactor.values.phrases import span_text
+from zactor.values.texts.phrases import span_text
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 

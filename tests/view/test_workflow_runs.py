@@ -19,7 +19,7 @@ from tests.view.parcels import Ship, Sign
 from tests.view.runs import NASTY
 from zactor import AsyncClient, Secret
 from zactor.debug.request.listing import VIEWER
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 from zactor.stateful.workflows.viewer.run_details import shell_word
 
 pytestmark = [pytest.mark.live, pytest.mark.platform, pytest.mark.costly]

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 import msgspec
 
 from zactor.account.troubles import Trouble, merged
-from zactor.values.text import did_you_mean, one_line
+from zactor.values.texts.text import did_you_mean, one_line
 
 MET_MAX = 10_000
 """The most met expectations that are remembered. A workload may make the names of its functions from numbers."""

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.account.witness import Life, Record
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 
 RECORDS_MAX = 1000
 """The most troubles of one kind that a process writes. A handler may fail in an endless loop."""

@@ -8,9 +8,9 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from zactor.values.masking import masked_text
-from zactor.values.phrases import counted, shortened
-from zactor.values.text import one_line
+from zactor.values.secrets.masking import masked_text
+from zactor.values.texts.phrases import counted, shortened
+from zactor.values.texts.text import one_line
 
 KINDS_MAX = 100
 """The most kinds of trouble that are kept. A verdict needs only one, and kinds may be made of names without end."""

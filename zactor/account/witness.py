@@ -17,8 +17,8 @@ from zactor.errors import DiskFailed, Failure, Refused, is_own_file, is_own_modu
 from zactor.kernel.cell import Wait
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.system.stacks import StackCall, users_calls
-from zactor.values.masking import hide, hide_settings, masked_text
-from zactor.values.secret import Secret
+from zactor.values.secrets.masking import hide, hide_settings, masked_text
+from zactor.values.secrets.secret import Secret
 
 CAUSES_MAX = 100
 """The most causes of an exception that are followed. They may form a ring."""
@@ -199,7 +199,7 @@ def exception_trouble(actor: str, where: str, error: BaseException, detail: str,
 
 def _library_place(stack: list[StackCall], users_call: str) -> str:
     """Name the line of a library that has raised on an event loop of zactor, as in an `AsyncioActor`."""
-    if not any(is_own_file(each.file) and "/zactor/loop/" in each.file for each in stack):
+    if not any(is_own_file(each.file) and "/zactor/sansio/loop/" in each.file for each in stack):
         return ""
     innermost = next(call for each in reversed(stack) for call in users_calls([each]))
     return "" if innermost == users_call else f"{place_of(innermost)}, called from "

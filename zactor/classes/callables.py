@@ -16,8 +16,8 @@ from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType
 from typing import Any
 
 from zactor.errors import warn_of_class
-from zactor.introspection.members import closure_of
-from zactor.values.hints import signature_of
+from zactor.system.introspection.members import closure_of
+from zactor.values.types.hints import signature_of
 
 MARK = "__zactor_interleave__"
 """The attribute that `@on` sets on a handler."""

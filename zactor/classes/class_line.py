@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from zactor.classes.methods import classes_of
-from zactor.introspection.bytecode import code_of, uses_of
-from zactor.values.class_options import option_in_body, unknown_option
+from zactor.system.introspection.bytecode import code_of, uses_of
+from zactor.values.types.class_options import option_in_body, unknown_option
 
 DURABLE_OPTIONS = ("keyed", "version", "snapshot_bytes", "feed_items")
 """The options that a class may have beside `durable=True`."""

@@ -22,10 +22,10 @@ from typing import Any, NamedTuple
 from msgspec import UNSET
 
 from zactor.classes.callables import place_of, place_of_class, slots_of
-from zactor.introspection import bytecode
-from zactor.values.comparing import same
-from zactor.values.hints import signature_of, written_annotations
-from zactor.values.shapes import filled_type
+from zactor.system.introspection import bytecode
+from zactor.values.types.comparing import same
+from zactor.values.types.hints import signature_of, written_annotations
+from zactor.values.types.shapes import filled_type
 
 _NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)

@@ -25,9 +25,9 @@ from zactor.context import Later
 from zactor.errors import Failure, warn_of_class
 from zactor.message import Message, bulk_fields, check_sendable, decoder, is_stream, item_type
 from zactor.units import TimeSpan, to_ns
-from zactor.values.class_options import check_flag, checks_arguments
-from zactor.values.hints import type_hints, written_annotations
-from zactor.values.shapes import arms_of
+from zactor.values.types.class_options import check_flag, checks_arguments
+from zactor.values.types.hints import type_hints, written_annotations
+from zactor.values.types.shapes import arms_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -26,14 +26,14 @@ from zactor.classes.callables import is_async, is_marked, is_method, layers_of, 
 from zactor.classes.methods import OWN_MODULES, classes_of
 from zactor.context import Later
 from zactor.errors import warn_of_class
-from zactor.introspection.bytecode import calls_with, code_of, uses_of
-from zactor.introspection.members import FunctionHolder
 from zactor.message import CLASS_ATTRIBUTES, Envelope, Message, MessageType, Ref, Stream, check_sendable
-from zactor.values.class_options import checks_arguments
-from zactor.values.codec import is_sendable
-from zactor.values.hints import names_a_member, signature_of, type_hints, written_annotations
-from zactor.values.renames import Renamed, renamed_parameters_of
-from zactor.values.shapes import arms_of, bare, class_of, resolved
+from zactor.system.introspection.bytecode import calls_with, code_of, uses_of
+from zactor.system.introspection.members import FunctionHolder
+from zactor.values.storing.renames import Renamed, renamed_parameters_of
+from zactor.values.types.class_options import checks_arguments
+from zactor.values.types.hints import names_a_member, signature_of, type_hints, written_annotations
+from zactor.values.types.shapes import arms_of, bare, class_of, resolved
+from zactor.values.wire.codec import is_sendable
 
 A = TypeVar("A")
 K = TypeVar("K")

@@ -25,9 +25,9 @@ from zactor.classes.callables import (
     place_of,
     place_of_class,
 )
-from zactor.introspection.bytecode import line_of_dropped_super_call
-from zactor.introspection.members import function_in
-from zactor.values.hints import signature_of
+from zactor.system.introspection.bytecode import line_of_dropped_super_call
+from zactor.system.introspection.members import function_in
+from zactor.values.types.hints import signature_of
 
 OWN_MODULES = {"zactor.actor"}
 """The classes and methods of these modules are not the user's: they declare and override no handler."""

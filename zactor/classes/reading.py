@@ -13,7 +13,7 @@ from zactor.classes.method_messages import bind_overrides, check_method_names
 from zactor.classes.methods import check_super_calls, classes_of, members_of
 from zactor.declarations import COMMON_NAMES, has_following_link, read_inherits_state, refuse_former_hooks
 from zactor.message import Message, decoder
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 
 if TYPE_CHECKING:
     from zactor.actor import Actor

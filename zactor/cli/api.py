@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 import zactor
-from zactor.values.text import read_text
+from zactor.values.texts.text import read_text
 
 PUBLIC_MODULES = (
     "zactor",

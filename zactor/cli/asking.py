@@ -14,9 +14,9 @@ from typing import Any, NamedTuple, TypeVar, cast
 import msgspec
 
 from zactor.actor import Actor, describe
+from zactor.cli.arguments.message_args import not_handled, words_for
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import given_timeout_s
-from zactor.cli.message_args import not_handled, words_for
 from zactor.clients.addresses import node_of, without_key
 from zactor.errors import (
     ActorStopped,
@@ -35,13 +35,13 @@ from zactor.kernel.formats.machine_calls import machine_of
 from zactor.kernel.queries.describing import Describe, Encoded, Question, Show, Write
 from zactor.kernel.queries.descriptions import KindDescription, MessageDescription, ShownAnswer, built, shown
 from zactor.message import Message, Opaque, decoder
-from zactor.plugins import registry
-from zactor.plugins.apart import ForeignCode, apart, only_shipped
 from zactor.replication.messages import Level
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.apart import ForeignCode, apart, only_shipped
 from zactor.units import format_duration
-from zactor.values.codec import encoded
+from zactor.values.wire.codec import encoded
 
 A = TypeVar("A")
 
@@ -120,8 +120,8 @@ class NodeAsker:
     async def _machine_answer(self, own_level: str, call: Any) -> Opaque:
         """Send the encoded call of a machine's method to its group. A query to one peer stays with that peer."""
         from zactor.clients.group_calls import GroupCalls, answer_within
-        from zactor.machines.client import result_in, send_call
-        from zactor.replication.client import SessionClient
+        from zactor.replication.clients.client import SessionClient
+        from zactor.replication.machines.client import result_in, send_call
 
         groups = GroupCalls(self._client)
         if own_level:

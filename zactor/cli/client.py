@@ -13,7 +13,7 @@ import typer
 from zactor.cli.common import find_running, say
 from zactor.clients.topology_client import TopologyClient as TopologyClient
 from zactor.errors import AskTimeout, Failure, Refused, UserError, ZactorError
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 from zactor.replication.messages import Unavailable
 
 A = TypeVar("A")

@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from zactor.home.folders import make_folder
 from zactor.kubernetes.kubectl import Kubectl
 from zactor.kubernetes.manifests import COMPONENT, INSTANCE, SECRET_FILE, SECRET_FILES, Manifests, Object
+from zactor.live.home.folders import make_folder
 from zactor.storage.atomic import put_in_place
 
 IGNORE = ".gitignore"

@@ -11,9 +11,9 @@ import typer
 from zactor.cli.common import print_json, print_table
 from zactor.errors import Failure, Refused, UserError
 from zactor.message import Ref
-from zactor.plugins import registry
-from zactor.replication.admin import STATUS_S, GroupAdmin, is_silence
-from zactor.replication.membership import GROUP_LINKS
+from zactor.replication.clients.admin import STATUS_S, GroupAdmin, is_silence
+from zactor.replication.members.membership import GROUP_LINKS
+from zactor.topology.plugins import registry
 
 if TYPE_CHECKING:
     from zactor.cli.client import TopologyClient

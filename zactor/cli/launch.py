@@ -24,31 +24,31 @@ from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, say
 from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
 from zactor.cli.takeover import OrphanedRun
 from zactor.cli.time_limit import SPARE_S
+from zactor.deploys.releases.running import LaunchRelease
+from zactor.deploys.rollout.changes import NodeChange
 from zactor.errors import UserError
-from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import NodeChange
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import StartFailed
-from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.remote.engine import ALONE_S
 from zactor.launchers.run import Run
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
 from zactor.launchers.terminal.node_output import showing_output
 from zactor.launchers.terminal.writer import TerminalWriter
-from zactor.live import stdout
-from zactor.live.arguments import taken_arguments
-from zactor.live.breakpoints import go_on_at_breakpoints
-from zactor.live.commandline import hide_overrides
+from zactor.live.home.folders import Home, command_name
+from zactor.live.interpreter.arguments import taken_arguments
+from zactor.live.interpreter.breakpoints import go_on_at_breakpoints
+from zactor.live.interpreter.commandline import hide_overrides
 from zactor.live.loop import NodeLoop
+from zactor.live.output import stdout
 from zactor.live.process import calm_allocator
 from zactor.system.support import CAN_FORK
 from zactor.system.terminal import is_terminal
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
-from zactor.values.phrases import plural
-from zactor.values.text import harmless, shown
+from zactor.values.texts.phrases import plural
+from zactor.values.texts.text import harmless, shown
 
 if TYPE_CHECKING:
     from zactor.cli.watch.watcher import ProjectWatcher

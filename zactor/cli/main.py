@@ -25,15 +25,15 @@ from typing import Any, NoReturn
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from zactor.cli.arguments.typer_internals import command_of
 from zactor.cli.hash_seed import fix_hash_seed
-from zactor.cli.typer_internals import command_of
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
-from zactor.live.arguments import take_arguments
-from zactor.live.collector import uncollected
-from zactor.live.exit import end_after
-from zactor.plugins import unimported
-from zactor.seams.seam import missing_platform
+from zactor.live.interpreter.arguments import take_arguments
+from zactor.live.interpreter.collector import uncollected
+from zactor.live.interpreter.exit import end_after
+from zactor.seams import missing_platform
 from zactor.system.support import require_linux_or_macos, require_unix
+from zactor.topology.plugins import unimported
 from zactor.version import VERSION
 
 _GROUPS = {
@@ -93,7 +93,7 @@ class _LazyGroup(TyperGroup):
         where = shipped or unimported.installed_commands().get(name)
         if where is None:
             return None
-        from zactor.plugins import registry
+        from zactor.topology.plugins import registry
 
         found = registry.load(where, None)
         group = _command_of(found, is_shipped=False) if _is_of_users(name) else _command_of(found)
@@ -114,7 +114,7 @@ class _LazyGroup(TyperGroup):
 
     def resolve_command(self, context: Any, words: list[str]) -> Any:
         if self.get_command(context, words[0]) is None and not words[0].startswith("-"):
-            from zactor.plugins.registry import did_you_mean
+            from zactor.topology.plugins.registry import did_you_mean
 
             if words[0] in _OF_PLATFORM:
                 raise missing_platform(f"the command {words[0]!r}")
@@ -211,7 +211,7 @@ def _main_with_guarded_exit() -> None:
     try:
         main()
     finally:
-        if (effects := sys.modules.get("zactor.sim.effects")) is not None:
+        if (effects := sys.modules.get("zactor.sim.guards.effects")) is not None:
             effects.guard_exit()
 
 
@@ -252,7 +252,7 @@ def main() -> None:
         # Discard the buffered output: flushing it at the exit would fail again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     except Exception as problem:
-        from zactor.plugins.libraries import blame_libraries
+        from zactor.topology.plugins.libraries import blame_libraries
 
         if not (cause := blame_libraries(problem)):
             raise
@@ -288,15 +288,15 @@ def run(arguments: list[str]) -> int:
     except UserError as problem:
         return _say(str(problem), 1)
     from zactor.cli.common import DEADLINE, FAILED, INTERRUPTED, NOT_RUNNING, OK, USAGE, what_to_do
-    from zactor.home.folders import AlreadyRunning, Late, NotRunning, Unreachable
+    from zactor.live.home.folders import AlreadyRunning, Late, NotRunning, Unreachable
     from zactor.topology.diagnostics import TopologyError
-    from zactor.values.text import harmless
+    from zactor.values.texts.text import harmless
 
     try:
         _to_cluster(arguments)
         code = _invoke(arguments)
     except typer.TyperException as problem:
-        from zactor.cli.usage_errors import usage_error
+        from zactor.cli.arguments.usage_errors import usage_error
 
         sys.stderr.write(f"{harmless(usage_error(problem))}\n")
         return USAGE
@@ -349,9 +349,9 @@ def _has_folder() -> bool:
 
 def _invoke(arguments: list[str]) -> object:
     """Warn of flags that have no effect, call the command, and return its result."""
+    from zactor.cli.arguments.invocation import CURRENT, read_invocation
     from zactor.cli.common import say
-    from zactor.cli.invocation import CURRENT, read_invocation
-    from zactor.home.folders import command_name
+    from zactor.live.home.folders import command_name
 
     root = _command_of(app)
     invocation = read_invocation(root, arguments)
@@ -367,7 +367,7 @@ def _invoke(arguments: list[str]) -> object:
 
 def _terminal_for(name: str, flags: Collection[str]) -> AbstractContextManager[None]:
     """Return the guard of the terminal. A plugin, the user's own debugger and inline actors may draw on it."""
-    from zactor.values.terminal_guard import guarded_terminal
+    from zactor.values.texts.terminal_guard import guarded_terminal
 
     runs_actors = name in ("sim", "replay")
     has_debugger = runs_actors and os.environ.get("PYTHONBREAKPOINT", "") not in ("", "0")
@@ -393,7 +393,7 @@ def _to_cluster(words: list[str]) -> None:
 
 
 def _say(text: str, code: int) -> int:
-    from zactor.values.text import harmless
+    from zactor.values.texts.text import harmless
 
     sys.stderr.write(f"zactor: {harmless(text)}\n")
     return code

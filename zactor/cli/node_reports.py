@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from zactor.cli.client import TopologyClient
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 
 
 class ShardSummary(msgspec.Struct, frozen=True):

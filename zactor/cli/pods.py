@@ -12,8 +12,8 @@ from typing import NoReturn
 
 from zactor.cli.common import catch_signals, say
 from zactor.errors import UserError
-from zactor.home.folders import Home, NotRunning
 from zactor.kubernetes.kubectl import KUBECTL, Kubectl, is_ready
+from zactor.live.home.folders import Home, NotRunning
 
 _TARGET = re.compile(r"(?:([a-z0-9][a-z0-9-]*)/)?([a-z0-9][a-z0-9_-]*)")
 
@@ -70,7 +70,7 @@ def run_launcher(file: Path) -> None:
     from zactor.kubernetes.layout import STATUS_PORT
     from zactor.kubernetes.saves import SaveJobs
     from zactor.launchers.launcher import occupied
-    from zactor.live.http import listening, serving
+    from zactor.live.monitoring.http import listening, serving
 
     given = inside(file)
     home = Home(given.folder, given.topology.name)

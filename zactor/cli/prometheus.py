@@ -18,16 +18,16 @@ from typing import Any, NamedTuple, TypeVar
 from zactor.clients.node_states import NodeRow, ProcessAnswer, reports_in, states
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import UserError, ZactorError
-from zactor.home import client_keys
-from zactor.home.folders import Home
 from zactor.kernel.formats.reports import ActorReport, HistogramReport, LimitCounts, ProcessInspection
 from zactor.kernel.metrics import BOUNDS, DURATION_BOUNDS
 from zactor.launchers.backup.archive import save_age_s
-from zactor.live import http as status
+from zactor.live.home import client_keys
+from zactor.live.home.folders import Home
+from zactor.live.monitoring import http as status
 from zactor.servers.http.tokens import hash_of_token
 from zactor.system.own_users import Gate, OwnUsers, no_gate
 from zactor.topology.model import Topology
-from zactor.values.text import Say
+from zactor.values.texts.text import Say
 
 LOOPBACK = "127.0.0.1"
 PATH = status.METRICS

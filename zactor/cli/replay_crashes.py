@@ -13,10 +13,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from zactor.cli.common import say
-from zactor.debug.runlog import Event, RunLog
 from zactor.kernel.formats.work import A_THREAD, NO_HANDLER
+from zactor.logs.reading.runlog import Event, RunLog
 from zactor.system.support import CAN_FORK
-from zactor.values.event_names import own_name
+from zactor.values.texts.event_names import own_name
 
 
 def crashes_in(run: Path, node: str) -> list[Event]:

@@ -14,29 +14,29 @@ from typing import Any, Protocol
 import msgspec
 
 from zactor.actor import Actor
+from zactor.cli.arguments.message_args import with_fields
+from zactor.cli.arguments.selection import note_of
 from zactor.cli.commands.runs import recordings_of
 from zactor.cli.common import DIFFERS, FAILED, OK, print_json, say
-from zactor.cli.message_args import with_fields
 from zactor.cli.replaycode import Project, instances_of
-from zactor.cli.selection import note_of
-from zactor.debug.alone import OnLog
-from zactor.debug.coverage import first_turn_ns
-from zactor.debug.log_fields import FieldReport, LogFieldComparison
-from zactor.debug.outcome import AN_INPUT, ReplayOutcome, Stopped
-from zactor.debug.runlog import moment
-from zactor.debug.watch import ChangeWatch
-from zactor.debug.whatif import WhatIfEffect
+from zactor.debug.replays.alone import OnLog
+from zactor.debug.replays.log_fields import FieldReport, LogFieldComparison
+from zactor.debug.replays.outcome import AN_INPUT, ReplayOutcome, Stopped
+from zactor.debug.replays.watch import ChangeWatch
+from zactor.debug.replays.whatif import WhatIfEffect
+from zactor.debug.runs.coverage import first_turn_ns
 from zactor.errors import UserError
+from zactor.logs.reading.runlog import moment
 from zactor.message import format_id
 from zactor.recording.file import HEAD_ABOUT, HEAD_INCARNATION, NothingRecorded, Recording, read, version_of
 from zactor.recording.firstfailure import is_first
-from zactor.seams.seam import Seam
-from zactor.sim.effects import EffectGuard, effects_refused
-from zactor.sim.escapes import SimulationEscape, as_simulated
-from zactor.sim.held_open import held_open
+from zactor.seams import Seam
+from zactor.sim.guards.effects import EffectGuard, effects_refused
+from zactor.sim.guards.escapes import SimulationEscape, as_simulated
+from zactor.sim.guards.held_open import held_open
 from zactor.supervision import Supervision
 from zactor.system.hash_seed import HASH_SEED, VARIABLE
-from zactor.values.text import did_you_mean, harmless, one_line
+from zactor.values.texts.text import did_you_mean, harmless, one_line
 from zactor.version import VERSION
 
 FED_SHOWN = 5

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 from zactor.system.assumptions import PATIENCE_S, expect
 from zactor.system.processes import open_process, own_processes
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 from zactor.version import VERSION
 
 

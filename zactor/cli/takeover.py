@@ -9,16 +9,16 @@ from typing import NamedTuple
 
 import msgspec
 
+from zactor.deploys.rollout.changes import NodeChange, differences
 from zactor.errors import UserError
-from zactor.home.folders import Home, command_name
-from zactor.home.runfiles import RunFiles
 from zactor.launchers.backup.minorities import needed
-from zactor.launchers.changes import NodeChange, differences
 from zactor.launchers.process_state import STOPPED_FILE, RequestOutcome
 from zactor.launchers.remote.engine import Hosts, HostSurvey, check_free, check_versions, survey
+from zactor.live.home.folders import Home, command_name
+from zactor.live.home.runfiles import RunFiles
 from zactor.topology.model import Topology
 from zactor.topology.placement import staying
-from zactor.values.text import Say
+from zactor.values.texts.text import Say
 
 
 class OrphanedRun(NamedTuple):

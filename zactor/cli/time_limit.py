@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import NoReturn
 
-from zactor.home.folders import Late
+from zactor.live.home.folders import Late
 from zactor.units import format_duration
 
 SPARE_S = 1.0

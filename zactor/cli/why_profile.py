@@ -7,7 +7,7 @@ from pathlib import Path
 
 from zactor.cli.commands.runs import fetch_hosts
 from zactor.cli.commands.trace import traces_of
-from zactor.cli.why_screen import DOING_LINES, WhyScreen
+from zactor.cli.output.why_screen import DOING_LINES, WhyScreen
 from zactor.debug.diagnosis.doing import doing_of
 from zactor.debug.diagnosis.facts import TopologyFacts
 from zactor.debug.diagnosis.history import is_within
@@ -18,8 +18,8 @@ from zactor.debug.profile.model import RunProfile, age_text
 from zactor.debug.profile.resources import process_lines
 from zactor.debug.profile.screen import LINES_MAX, profile_lines
 from zactor.errors import UserError
-from zactor.home.folders import Home
-from zactor.values.phrases import counted
+from zactor.live.home.folders import Home
+from zactor.values.texts.phrases import counted
 
 LINES_MIN = 4
 """The profile is left out below a node's report that leaves it fewer lines."""

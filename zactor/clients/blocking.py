@@ -36,8 +36,8 @@ from zactor.clients.run_calls import RunCalls
 from zactor.clients.streams import AsyncStream, BlockingStream
 from zactor.clients.subscriptions import AsyncSubscription as AsyncSubscription
 from zactor.errors import ActorFailed
-from zactor.home.folders import Home
 from zactor.kernel.asking.mapping import MapOptions, TaskWindow
+from zactor.live.home.folders import Home
 from zactor.live.world import Book
 from zactor.message import Message, Opaque, Ref, Sendable, Stream
 from zactor.system.threads import is_under_gevent

@@ -2,7 +2,7 @@
 
 A task goes to the client's thread as soon as it was read, so no task waits while the input blocks. The caller's thread
 reads the input only while no answer is there. An input that waits for others gets a thread of its own
-(`introspection/waiting_inputs.py`), so that answers are yielded meanwhile. Begin with `blocking_map`.
+(`system/introspection/waiting_inputs.py`), so that answers are yielded meanwhile. Begin with `blocking_map`.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from zactor.clients.awaitables import RunInLoop
-from zactor.introspection.waiting_inputs import is_collection, waits_for_others
 from zactor.kernel.asking.mapping import MapTask, TaskWindow
 from zactor.message import Message, detached
+from zactor.system.introspection.waiting_inputs import is_collection, waits_for_others
 
 LATE_S = 1.0
 """Seconds for which an input has to keep answers from the caller before the log advises a thread."""

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from zactor.errors import AskTimeout, OutcomeUnknown
 from zactor.kernel.formats.machine_calls import level_of
-from zactor.machines.client import MachineClient
 from zactor.message import Message, Ref
-from zactor.replication.identity import without_number
+from zactor.replication.machines.client import MachineClient
+from zactor.replication.members.identity import without_number
 
 if TYPE_CHECKING:
     from zactor.clients.aio import AsyncClient

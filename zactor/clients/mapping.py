@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.clients.addresses import is_routed, without_key
 from zactor.clients.blocking_map import LATE_S, ThreadedInput
-from zactor.introspection.waiting_inputs import waits_for_others
 from zactor.kernel.asking.mapping import Ended, PlainInput, TaskInput, TaskWindow
 from zactor.kernel.cell import Wait
 from zactor.message import Message
-from zactor.tracing.current import caller_trace
+from zactor.system.introspection.waiting_inputs import waits_for_others
+from zactor.telemetry.current import caller_trace
 
 if TYPE_CHECKING:
     from zactor.clients.aio import AsyncClient

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from zactor.message import Message, Ref
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 from zactor.units import TimeSpan
 
 if TYPE_CHECKING:

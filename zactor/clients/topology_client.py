@@ -11,14 +11,14 @@ from typing import Any
 from zactor.actor import describe
 from zactor.clients.aio import AsyncClient
 from zactor.errors import Failure, UserError
-from zactor.home.folders import Home
 from zactor.kernel.connections.link import GREETING
+from zactor.live.home.folders import Home
 from zactor.live.net.addresses import SCHEME, closed_port
 from zactor.live.net.sockets import BESIDE
 from zactor.message import Message
-from zactor.plugins import registry
-from zactor.plugins.apart import ForeignCode, only_shipped
 from zactor.topology.model import Instance, Topology
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.apart import ForeignCode, only_shipped
 
 LATE_CLOSE_S = 0.2
 """Seconds for the goodbye after an ask has timed out. A command must not wait for a silent process twice."""

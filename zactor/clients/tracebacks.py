@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from zactor.errors import ActorFailed, Failure
-from zactor.values.text import harmless
+from zactor.values.texts.text import harmless
 
 _OWN_FRAME = re.compile(r'^([ |]*)File ".*/zactor/(?:kernel|classes|live|stateful)/.*\n(?:\1  .*\n)*', re.MULTILINE)
 """A frame of the code that calls handlers. The path is that of the actor's computer."""

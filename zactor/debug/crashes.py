@@ -19,28 +19,28 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from zactor.debug.blame import batch_size, is_in_hook
-from zactor.debug.join import MessageJoin
 from zactor.debug.request.model import NamedMessage
 from zactor.debug.request.running import running_at_end
 from zactor.debug.request.sentences import message_text, note_of
 from zactor.debug.request.tree import RequestTree
-from zactor.debug.run_clock import RunClock
-from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import BOOKKEEPING, Event, events_with, own_events, stamp_of, time_ns, time_text
-from zactor.debug.sightings import ProcessScan
-from zactor.debug.trace import Traces
-from zactor.debug.verdicts import BAD_FATES
+from zactor.debug.runs.join import MessageJoin
+from zactor.debug.runs.run_clock import RunClock
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.sightings import ProcessScan
+from zactor.debug.runs.trace import Traces
+from zactor.debug.runs.verdicts import BAD_FATES
 from zactor.errors import UserError
+from zactor.logs.reading.blame import batch_size, is_in_hook
+from zactor.logs.reading.runlog import BOOKKEEPING, Event, events_with, own_events, stamp_of, time_ns, time_text
 from zactor.message import format_id, parse_id
 from zactor.recording.file import RING_BYTES, version_of
 from zactor.recording.scan import MessageRow, RecordedNode
 from zactor.recording.search import EntrySearch
 from zactor.storage.atomic import write_output
 from zactor.system.exit_codes import is_crash
-from zactor.values.event_names import TRUE_NS, own_name
-from zactor.values.text import harmless, readable
-from zactor.values.words import to_json
+from zactor.values.input.words import to_json
+from zactor.values.texts.event_names import TRUE_NS, own_name
+from zactor.values.texts.text import harmless, readable
 from zactor.version import VERSION
 
 FOLDER = "crashes"

@@ -12,8 +12,8 @@ from functools import partial
 from typing import Any
 
 from zactor.errors import UserError
-from zactor.plugins.libraries import require_libraries
-from zactor.values.phrases import shortened
+from zactor.topology.plugins.libraries import require_libraries
+from zactor.values.texts.phrases import shortened
 
 _APOSTROPHE = "\N{MODIFIER LETTER APOSTROPHE}"
 """Stands for the `'` in a name such as `:op'`, which Clojure allows. The lexer takes this sign for a letter."""

@@ -22,8 +22,8 @@ from typing import Any, Literal
 import msgspec
 
 from zactor.errors import UserError
-from zactor.values.phrases import shortened
-from zactor.values.text import lines_of
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.text import lines_of
 
 FORMAT = 1
 """The version of the file format. A reader refuses a file with a higher version."""

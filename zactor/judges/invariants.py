@@ -27,7 +27,7 @@ from typing import Any
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.judges import roles
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 Actors = Mapping[str, Actor]
 """The running actors by their full names (`store/0`)."""

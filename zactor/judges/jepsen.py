@@ -21,7 +21,7 @@ from zactor.errors import UserError
 from zactor.judges.edn import edn_entries
 from zactor.judges.history import Call, HistoryFile, Operation, Outcome, frozen
 from zactor.judges.transactions.lists import FUNCTION, LIST_APPEND
-from zactor.values.phrases import shortened
+from zactor.values.texts.phrases import shortened
 
 _OUTCOMES: dict[str, Outcome] = {"ok": "ok", "fail": "failed", "info": "unknown"}
 

@@ -17,7 +17,7 @@ from zactor.judges.sessions import GUARANTEES, judge_sessions
 from zactor.judges.transactions.isolation import ISOLATION_LEVELS, STRICT_SERIALIZABLE, judge_isolation
 from zactor.judges.transactions.lists import LIST_APPEND, ListAppendModel
 from zactor.judges.verdict import Verdict, Word
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 from zactor.units import parse_duration
 
 BOUNDED = "bounded:"

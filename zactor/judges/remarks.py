@@ -16,7 +16,7 @@ from zactor.judges.history import Call, Operation
 from zactor.judges.models import BUILT_IN
 from zactor.judges.transactions.lists import transactions_in
 from zactor.judges.verdict import SHOWN_MAX
-from zactor.values.phrases import counted, shortened
+from zactor.values.texts.phrases import counted, shortened
 
 _READS = frozenset({"read", "get", "list", "digest", "dequeue"})
 _WRITES = frozenset({"write", "put", "append", "add", "enqueue", "create", "cas"})

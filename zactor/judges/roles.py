@@ -17,8 +17,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
 from zactor.errors import UserError
-from zactor.plugins import registry
-from zactor.values.hints import evaluated_signature
+from zactor.topology.plugins import registry
+from zactor.values.types.hints import evaluated_signature
 
 Role = Literal["judge", "invariant"]
 

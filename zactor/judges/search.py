@@ -33,7 +33,7 @@ from typing import Any, NamedTuple
 
 from zactor.errors import UserError
 from zactor.judges.history import Call
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 NEVER = 1 << 62
 """A timestamp that is later than all others.

@@ -15,9 +15,9 @@ from zactor.account.expectations import Expectations
 from zactor.account.troubles import Trouble, node_of, unchecked
 from zactor.actor import Actor
 from zactor.errors import is_own_module
-from zactor.plugins import registry
-from zactor.seams.seam import Seam
-from zactor.values.text import did_you_mean
+from zactor.seams import Seam
+from zactor.topology.plugins import registry
+from zactor.values.texts.text import did_you_mean
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell

@@ -8,7 +8,7 @@ from typing import Literal
 import msgspec
 
 from zactor.judges.history import Operation
-from zactor.values.widths import padded_to, width_of
+from zactor.values.texts.widths import padded_to, width_of
 
 Word = Literal["ok", "violation", "unknown"]
 

@@ -1,6 +1,6 @@
 """Names and bodies for the built-in messages that wrap a user's message: the start of a run, and the ask of a workflow.
 
-Users know only their own message, so logs name the inner message. See also `zactor.debug.formatting.unwrap`.
+Users know only their own message, so logs name the inner message. See also `zactor.debug.display.formatting.unwrap`.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from zactor.kernel.cell import Cell
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.versions import read_message
 from zactor.message import BUILT_IN, UNDECODABLE, Message, Opaque
-from zactor.values.bulk import split
-from zactor.values.codec import encoded
+from zactor.values.wire.bulk import split
+from zactor.values.wire.codec import encoded
 
 ENVELOPES = (f"{BUILT_IN}DurableAsk", f"{BUILT_IN}StartRun", f"{BUILT_IN}StartRunAgain")
 """The wire names of the messages whose first field is a `WrappedValue` with the message of a user."""

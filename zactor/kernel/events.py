@@ -19,11 +19,11 @@ from zactor.kernel.cell import FAILURES, Cell, Mail
 from zactor.kernel.hooks import report_raised
 from zactor.kernel.tap import digest_of
 from zactor.message import SEQUENCE_BITS, format_id
-from zactor.tracing.current import outgoing
-from zactor.tracing.w3c import log_fields
-from zactor.values.error_texts import shown_error
-from zactor.values.event_names import BY_USER, ERROR_CLASS, OWN_EVENTS, OWN_FIELDS, renamed, with_key
-from zactor.values.event_names import STAMPS as STAMPS
+from zactor.telemetry.current import outgoing
+from zactor.telemetry.w3c import log_fields
+from zactor.values.secrets.error_texts import shown_error
+from zactor.values.texts.event_names import BY_USER, ERROR_CLASS, OWN_EVENTS, OWN_FIELDS, renamed, with_key
+from zactor.values.texts.event_names import STAMPS as STAMPS
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -56,7 +56,7 @@ class LogOutlet(Protocol):
 
 
 outlet: LogOutlet | None = None
-"""The outlet of this process, while events of libraries are captured (`zactor.debug.capture`)."""
+"""The outlet of this process, while events of libraries are captured (`zactor.logs.capture`)."""
 
 
 class StepOwner(NamedTuple):

@@ -16,7 +16,7 @@ from zactor.kernel.formats.reports import DurableReport
 if TYPE_CHECKING:
     from zactor.actor import Actor, Handler
     from zactor.context import Later
-    from zactor.jobs.cron import Cron
+    from zactor.cron import Cron
     from zactor.kernel.cell import Cell, Wait
     from zactor.message import Message, Opaque, Ref
 

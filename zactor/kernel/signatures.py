@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, overload
 if TYPE_CHECKING:
     from zactor.actor import A, M, P
     from zactor.context import Later
-    from zactor.jobs.cron import Cron
+    from zactor.cron import Cron
     from zactor.kernel.streaming.stream_iterate import LibraryItems
     from zactor.kernel.streaming.stream_reader import ActorStream
     from zactor.message import Message, Opaque, Ref, Stream

@@ -5,7 +5,7 @@ full target, a timer that was cancelled too late, and a reading of the clock mat
 
 The rule for all code of the kernel: anything that an actor can observe is an *input*, and goes to the tap first.
 Anything that an actor does is an *output*, of which the tap gets a digest. A replay feeds the inputs and compares the
-outputs (`zactor/debug/replay.py`).
+outputs (`zactor/debug/replays/replay.py`).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from zactor.kernel.cell import Cell, Mail
 from zactor.message import encode
 from zactor.system.checksum import crc32c
-from zactor.values.secret import blanked
+from zactor.values.secrets.secret import blanked
 from zactor.world import Operation
 
 

@@ -24,13 +24,13 @@ from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.envelopes import shown_name
 from zactor.kernel.events import user_code
 from zactor.message import Opaque, format_id
-from zactor.tracing import failures
-from zactor.tracing.current import bindings, make_current
-from zactor.tracing.w3c import FLAGS_AT, SAMPLED, is_same_trace
+from zactor.telemetry import failures
+from zactor.telemetry.current import bindings, make_current
+from zactor.telemetry.w3c import FLAGS_AT, SAMPLED, is_same_trace
 
 if TYPE_CHECKING:
     from zactor.kernel.interface import RuntimeKernel
-    from zactor.tracing.spans import OpenSpan, SpanMaker
+    from zactor.telemetry.spans import OpenSpan, SpanMaker
 
 LINKS_MAX = 128
 """The most links of a batch's span. The SDK keeps no more by default."""

@@ -22,8 +22,8 @@ from zactor.errors import TooLarge
 from zactor.kernel.cell import Cell
 from zactor.kernel.versions import read_answer
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque, may_change
-from zactor.values.bulk import copied_pieces, put_together, take_apart
-from zactor.values.codec import decoder, encoded, read
+from zactor.values.wire.bulk import copied_pieces, put_together, take_apart
+from zactor.values.wire.codec import decoder, encoded, read
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -30,9 +30,9 @@ from zactor.kernel.formats.layouts import (
 )
 from zactor.kernel.formats.wire import Several
 from zactor.message import Message, Opaque, answer_decoder, bulk_fields, decoder, item_type
-from zactor.values.bulk import put_together, unsplit
-from zactor.values.classes import is_shipped
-from zactor.values.codec import read
+from zactor.values.types.classes import is_shipped
+from zactor.values.wire.bulk import put_together, unsplit
+from zactor.values.wire.codec import read
 
 KINDS_MAX = 10_000
 """The most kinds that an actor's class remembers, since another process could name any number of kinds."""

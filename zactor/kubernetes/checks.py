@@ -10,18 +10,18 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
-from zactor.home.folders import command_name
 from zactor.kubernetes.inside import Speaks
 from zactor.kubernetes.kubectl import Declined, Kubectl, is_ready
 from zactor.kubernetes.layout import LAUNCHER, name_of, sets_of
 from zactor.kubernetes.manifests import SPEAKS, Manifests, Object
 from zactor.launchers.backup.places import packages_for
 from zactor.launchers.remote.sources import gathered_in
-from zactor.plugins.libraries import LIBRARIES
+from zactor.live.home.folders import command_name
+from zactor.telemetry.variables import asking_variable
 from zactor.topology.model import Topology, node_name
-from zactor.tracing.variables import asking_variable
+from zactor.topology.plugins.libraries import LIBRARIES
 from zactor.units import format_size
-from zactor.values.phrases import plural
+from zactor.values.texts.phrases import plural
 
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 OLDER_DEFAULT_CLASS = "storageclass.beta.kubernetes.io/is-default-class"

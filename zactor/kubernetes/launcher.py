@@ -15,13 +15,11 @@ from typing import NamedTuple
 
 import msgspec
 
+from zactor.deploys.rollout.changes import renumbered
 from zactor.errors import UserError
-from zactor.home import client_keys
-from zactor.home.folders import Busy, Home
 from zactor.kubernetes.inside import Card, Inside, Speaks
 from zactor.kubernetes.layout import HANDS_PORT
 from zactor.kubernetes.witnesses import WITNESS_S, WitnessedPods, key_of
-from zactor.launchers.changes import renumbered
 from zactor.launchers.control import Control
 from zactor.launchers.process_state import LaunchedProcess
 from zactor.launchers.processes import LAUNCHER, Tell
@@ -30,10 +28,12 @@ from zactor.launchers.remote.engine import TAKE_BITS
 from zactor.launchers.remote.protocol import FILES, STATE_MODE, AgentMemory
 from zactor.launchers.run import Run
 from zactor.live.book import Book
+from zactor.live.home import client_keys
+from zactor.live.home.folders import Busy, Home
 from zactor.live.net import addresses
 from zactor.live.net.tunnel import Tunnel, TunnelExchange
 from zactor.live.process import ProcessReport
-from zactor.live.stamps import Expected
+from zactor.live.state.stamps import Expected
 from zactor.system.sockets import reachable
 from zactor.topology.model import Instance, Topology
 from zactor.topology.resizes import placed

@@ -33,12 +33,12 @@ from zactor.kubernetes.mounts import Mounts
 from zactor.launchers.remote.agent import seconds_to_stop
 from zactor.launchers.remote.shipping import Gap, nodes_of, warnings_of
 from zactor.launchers.remote.sources import may_read_data, sources_of
-from zactor.live.http import HEALTH, READY
+from zactor.live.monitoring.http import HEALTH, READY
+from zactor.telemetry.variables import SETUP
 from zactor.topology.model import Instance, Resources, Topology, node_name
 from zactor.topology.resources import resources_of
-from zactor.tracing.variables import SETUP
 from zactor.units import format_size
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 
 Object = dict[str, Any]
 

@@ -9,9 +9,9 @@ Kubernetes asks nobody before it ends a pod, and does not say whether the pod co
 with `only_drains`, such as the balancer: their `LetGo` waits for work in flight, and has no lasting effect. A process
 of a sharded node hands over the shards that it leads.
 
-A process that hangs still runs, so the agent listens to its pulse (`zactor.live.pulse`). A silent process is not ready
-when its peers give it up. Nobody can tell it from a handler that computes for long, so the liveness probe fails for
-silence only if the topology has a `liveness_timeout`.
+A process that hangs still runs, so the agent listens to its pulse (`zactor.live.monitoring.pulse`). A silent process is
+not ready when its peers give it up. Nobody can tell it from a handler that computes for long, so the liveness probe
+fails for silence only if the topology has a `liveness_timeout`.
 """
 
 from __future__ import annotations
@@ -30,26 +30,26 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.debug.runlog import OLDER
+from zactor.deploys.rollout.resizer import Resizer
 from zactor.errors import UserError
-from zactor.home.folders import AgentHome
 from zactor.kubernetes.inside import Card, Inside, Speaks, inside
 from zactor.kubernetes.layout import HANDS_PORT, IMPORT_S_MAX, STATUS_PORT, drainers_of, gateways_of
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST
 from zactor.launchers.remote.agent import Agent
 from zactor.launchers.remote.protocol import FILES, STATE_MODE, AgentMemory, ProcessRecord, agent_program
-from zactor.launchers.resizer import Resizer
-from zactor.live import http as status
 from zactor.live.book import Book
-from zactor.live.exit import end_after
-from zactor.live.health import LOOK_S
+from zactor.live.home.folders import AgentHome
+from zactor.live.interpreter.exit import end_after
+from zactor.live.monitoring import http as status
+from zactor.live.monitoring.health import LOOK_S
+from zactor.live.monitoring.pulse import PulseListener
 from zactor.live.net import addresses
 from zactor.live.net.tunnel import TunnelCaller
 from zactor.live.process import Assignment
-from zactor.live.pulse import PulseListener
+from zactor.logs.reading.runlog import OLDER
 from zactor.message import Message
-from zactor.replication.resizing import LetGo, ResizeVerdict, StepAside
+from zactor.replication.members.resizing import LetGo, ResizeVerdict, StepAside
 from zactor.storage.atomic import write_whole
 from zactor.topology.model import Instance, Process, Topology
 from zactor.units import format_duration

@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.errors import UserError
 from zactor.kubernetes.layout import LAUNCHER, STATUS_PORT
-from zactor.live.http import Answer, Reply
+from zactor.live.monitoring.http import Answer, Reply
 
 if TYPE_CHECKING:
-    from zactor.home.folders import Home
     from zactor.launchers.backup.schedule import SaveSchedule
+    from zactor.live.home.folders import Home
 
 TARGET = "ZACTOR_SAVE_TO"
 """The launcher's variable with the URL of the folder for saves."""

@@ -1,8 +1,8 @@
 """Notices a lost or outdated volume, although the launcher has no volume on which to remember the states.
 
-The launcher sends the stamps of each process (`zactor.live.stamps`) to the next pods, the **witnesses**, which keep the
-stamps on their own volumes. A new launcher collects the stamps again, and a process checks its volume against them
-before it starts. Stamps only rise, so copies are merged by their maximum, and an old copy does no harm.
+The launcher sends the stamps of each process (`zactor.live.state.stamps`) to the next pods, the **witnesses**, which
+keep the stamps on their own volumes. A new launcher collects the stamps again, and a process checks its volume against
+them before it starts. Stamps only rise, so copies are merged by their maximum, and an old copy does no harm.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 
-from zactor.launchers.changes import chosen
+from zactor.deploys.rollout.changes import chosen
 from zactor.launchers.local import Last
 from zactor.launchers.remote.connection import AgentConnection
 from zactor.launchers.remote.engine import Hosts
 from zactor.launchers.remote.protocol import AgentCommand, AgentMemory
 from zactor.launchers.state.plan import group_of
-from zactor.live.stamps import Expected
+from zactor.live.state.stamps import Expected
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.resizes import placed

@@ -13,7 +13,7 @@ from zactor.clocks import hlc
 from zactor.errors import UserError
 from zactor.kernel.formats.work import A_THREAD, NO_HANDLER
 from zactor.live.assignment import Assignment
-from zactor.live.logs import OUTPUT_BYTES, Lines
+from zactor.live.output.logs import OUTPUT_BYTES, Lines
 from zactor.message import format_id
 from zactor.recording.vitals import read_vitals, vitals_path
 from zactor.system.exit_codes import exit_text

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from zactor.home.folders import command_name
+from zactor.live.home.folders import command_name
 
 WAIT_S = 1.0
 """Seconds from a crash to its report: the restart comes first, and other processes log what they have noticed."""

@@ -19,10 +19,10 @@ from contextlib import suppress
 from zactor.live import prepared
 from zactor.live.net.openfiles import raise_limit
 from zactor.live.prepared import SHARDS, source_of, state_of
-from zactor.plugins import shipped
 from zactor.system.hash_seed import VARIABLE, drawn_hash_seed
 from zactor.system.own_process import adopt_orphans, adopts_orphans
-from zactor.values.text import readable
+from zactor.topology.plugins import shipped
+from zactor.values.texts.text import readable
 
 _LIMITS = tuple(sorted({value for name, value in vars(resource).items() if name.startswith("RLIMIT_")}))
 

@@ -18,9 +18,9 @@ import time
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.home.folders import AgentHome, AlreadyRunning
 from zactor.launchers.remote.agent import SOCKET, Agent
 from zactor.launchers.remote.protocol import FILES, SERVE, STATE_MODE, agent_program
+from zactor.live.home.folders import AgentHome, AlreadyRunning
 from zactor.storage.atomic import make_folders, write_whole
 from zactor.system.sockets import reachable
 from zactor.system.support import require_linux

@@ -13,9 +13,8 @@ import shutil
 from collections.abc import Coroutine, Iterator, Mapping
 from typing import Any
 
+from zactor.deploys.releases.running import LaunchRelease
 from zactor.errors import UserError
-from zactor.home import client_keys
-from zactor.home.folders import AlreadyRunning, Home, file_of
 from zactor.launchers.backup.hold import note_hold
 from zactor.launchers.control import Control
 from zactor.launchers.forkserver import ForkServer
@@ -23,12 +22,13 @@ from zactor.launchers.inline import Inline
 from zactor.launchers.local import Engine, Local
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.processes import StartFailed, Tell
-from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.remote.engine import ALONE_S, TAKE_BITS, Hosts
 from zactor.launchers.run import Run
 from zactor.launchers.state.custodian import Launch, StateCustodian, StateUnreadable
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.live.book import Book
+from zactor.live.home import client_keys
+from zactor.live.home.folders import AlreadyRunning, Home, file_of
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline, staying
 from zactor.topology.resizes import placed

@@ -24,22 +24,22 @@ from zactor.launchers.crash_event import log_crash
 from zactor.launchers.forkserver import ForkServer, Gone, Variables, end_child, read_at_start, spawn
 from zactor.live.assignment import CodePlace
 from zactor.live.book import Book
-from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.listeners import Listeners
-from zactor.live.logs import OUTPUT_BYTES, PRINTED, Lines
+from zactor.live.interpreter.orphans import MARK, end_leftovers
 from zactor.live.net.openfiles import first_limit, raise_limit
-from zactor.live.orphans import MARK, end_leftovers
+from zactor.live.output.logs import OUTPUT_BYTES, PRINTED, Lines
+from zactor.live.ports.listeners import Listeners
 from zactor.live.prepared import SHARDS
 from zactor.live.process import Assignment, Command, ProcessReport, encode_line
-from zactor.live.stamps import Expected
+from zactor.live.state.cow_snapshot import ImageStep
+from zactor.live.state.stamps import Expected
 from zactor.system.files import punch_hole
 from zactor.system.held_gil import GilObserver
 from zactor.system.processes import ChildProcess, Pidfd
 from zactor.system.support import CAN_FORK
 from zactor.topology.model import Instance, Topology
-from zactor.values.masking import KnownSecrets
-from zactor.values.secret import content_of
+from zactor.values.secrets.masking import KnownSecrets
+from zactor.values.secrets.secret import content_of
 
 EXIT_UNKNOWN = 255
 """The exit code of a process that other code has reaped: an application may wait for all its children."""

@@ -22,10 +22,8 @@ from pathlib import Path
 import msgspec
 
 from zactor.account.files import account_file
+from zactor.deploys.releases.running import RunningCode
 from zactor.errors import UserError, ZactorError
-from zactor.home.client_keys import Programs, kinds_of
-from zactor.home.folders import Home
-from zactor.home.runfiles import RunFiles
 from zactor.kernel.actors.stopping import OWN_ENDS
 from zactor.kernel.actors.topology_stamp import TopologyStamp
 from zactor.launchers.backup.coordinator import Images
@@ -42,17 +40,19 @@ from zactor.launchers.process_state import (
     NodeState,
     RequestOutcome,
 )
-from zactor.launchers.releases.running import RunningCode
 from zactor.launchers.run_log import LAUNCHER as LAUNCHER
 from zactor.launchers.run_log import LOG as LOG
 from zactor.launchers.run_log import RunLog
 from zactor.launchers.run_log import Tell as Tell
 from zactor.launchers.stops import Stops
 from zactor.live.book import Book, BookEntry
+from zactor.live.home.client_keys import Programs, kinds_of
+from zactor.live.home.folders import Home
+from zactor.live.home.runfiles import RunFiles
 from zactor.live.net import addresses
 from zactor.live.net.sockets import BESIDE
 from zactor.live.process import Assignment, ProcessReport
-from zactor.live.stamps import Expected
+from zactor.live.state.stamps import Expected
 from zactor.supervision import Restarts
 from zactor.system.exit_codes import exit_text
 from zactor.topology.links import followed_links

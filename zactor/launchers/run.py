@@ -13,14 +13,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 
 import msgspec
 
+from zactor.deploys.rollout.changes import NodeChange, check_hosts, check_moves, differences, renumbered
+from zactor.deploys.rollout.changing import ChangeStep, Changing
+from zactor.deploys.rollout.group_turns import GroupTurns
+from zactor.deploys.rollout.halts import Halts
+from zactor.deploys.rollout.resizer import Resizer
+from zactor.deploys.rollout.rolling import Turns, balancers_of, drain_s, not_restarted, sharded, turns_of
 from zactor.errors import UserError
-from zactor.home.folders import Busy as Busy
-from zactor.home.folders import Home, command_name
 from zactor.launchers.backup.hold import ON_HOLD, note_hold
-from zactor.launchers.changes import NodeChange, check_hosts, check_moves, differences, renumbered
-from zactor.launchers.changing import ChangeStep, Changing
-from zactor.launchers.group_turns import GroupTurns
-from zactor.launchers.halts import Halts
 from zactor.launchers.local import Engine
 from zactor.launchers.process_state import LaunchedProcess, RequestOutcome
 from zactor.launchers.processes import LAUNCHER as LAUNCHER
@@ -29,15 +29,15 @@ from zactor.launchers.processes import StartFailed as StartFailed
 from zactor.launchers.processes import Tell as Tell
 from zactor.launchers.processes import file_stem as file_stem
 from zactor.launchers.remote import shipping
-from zactor.launchers.resizer import Resizer
-from zactor.launchers.rolling import Turns, balancers_of, drain_s, not_restarted, sharded, turns_of
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.memory import NO_CONSENT, Consent, StatePlace
 from zactor.launchers.state.plan import StatePlan
 from zactor.live.book import Book
 from zactor.live.faults import ProcessFault
+from zactor.live.home.folders import Busy as Busy
+from zactor.live.home.folders import Home, command_name
 from zactor.live.process import Assignment, ProcessReport
-from zactor.live.stamps import Expected
+from zactor.live.state.stamps import Expected
 from zactor.supervision import Restarts
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.resizes import Resize

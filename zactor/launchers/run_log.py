@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from zactor.clocks import hlc
-from zactor.live.logs import Lines
+from zactor.live.output.logs import Lines
 
 LAUNCHER = "@launcher"
 LOG = f"{LAUNCHER}.jsonl"

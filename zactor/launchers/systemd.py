@@ -16,10 +16,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.home.folders import file_of, home_of
 from zactor.launchers.remote import connection
 from zactor.launchers.remote.shipping import inherited
 from zactor.launchers.remote.sources import gathered_in
+from zactor.live.home.folders import file_of, home_of
 from zactor.topology.compose import VARIABLE, Overrides, as_text, escaped
 from zactor.topology.model import Topology
 from zactor.topology.resources import resources_of

@@ -8,12 +8,12 @@ import msgspec
 
 from zactor.kernel.connections.rights import Rights
 from zactor.live.book import Book
-from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.stamps import Expected, Stamped
-from zactor.plugins.import_path import ImportPath
+from zactor.live.state.cow_snapshot import ImageStep
+from zactor.live.state.stamps import Expected, Stamped
 from zactor.topology.model import Instance
-from zactor.values.words import encode
+from zactor.topology.plugins.import_path import ImportPath
+from zactor.values.input.words import encode
 
 BECAUSE_LENGTH_MAX = 1000
 """Most characters of a reason in a report. The log has the whole reason."""
@@ -62,7 +62,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     directory: str = ""
     """The working directory of the process, or "" for the directory of the launcher."""
     expected: dict[str, Expected] = {}
-    """The launcher's record of each node's state: see `zactor.live.stamps`."""
+    """The launcher's record of each node's state: see `zactor.live.state.stamps`."""
     open_files: int = 0
     """The launcher's original limit of open files. The subprocesses of actors get this limit."""
     is_on_hold: bool = False
@@ -70,7 +70,7 @@ class Assignment(msgspec.Struct, frozen=True, kw_only=True):
     code: CodePlace | None = None
     import_path: ImportPath | msgspec.UnsetType = msgspec.UNSET
     pulse: str = ""
-    """In a pod, the address to which the process sends its pulse: see `zactor.live.pulse`."""
+    """In a pod, the address to which the process sends its pulse: see `zactor.live.monitoring.pulse`."""
     account: str | msgspec.UnsetType = msgspec.UNSET
     """Under `zactor chaos`, the file to which the process writes its troubles: see `zactor.account.files`.
 

@@ -20,8 +20,8 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from zactor.kernel.formats.work import RunningCall
-from zactor.live.speakers import speaker
-from zactor.live.watchdog import calls_of_thread
+from zactor.live.monitoring.watchdog import calls_of_thread
+from zactor.live.output.speakers import speaker
 from zactor.system.stacks import suspended_calls
 from zactor.system.thread_names import thread_prefix
 from zactor.system.threads import thread_pool

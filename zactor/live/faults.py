@@ -20,7 +20,7 @@ import msgspec
 from zactor.kernel.formats.wire import ConnectionRoute
 from zactor.live.net.sockets import RETRY_S
 from zactor.units import format_duration
-from zactor.values.event_names import PAUSED
+from zactor.values.texts.event_names import PAUSED
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld

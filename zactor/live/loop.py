@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from zactor.context import with_traceback
-from zactor.live import speakers
+from zactor.live.output import speakers
 from zactor.system.direct_selector import HAS_EPOLL, DirectSelector
 
 

@@ -24,23 +24,25 @@ from typing import NoReturn, TypeAlias
 
 import msgspec
 
+from zactor.deploys.code import kept_imports
+from zactor.deploys.code.kept_code import DamagedCode, KeptCode
 from zactor.errors import UserError
-from zactor.live import rehearsal, stdout
-from zactor.live.arguments import take_arguments
+from zactor.live import rehearsal
 from zactor.live.assignment import Assignment, CodePlace, Command, ProcessReport
-from zactor.live.breakpoints import go_on_at_breakpoints
-from zactor.live.exit import NodeEnding
+from zactor.live.interpreter.arguments import take_arguments
+from zactor.live.interpreter.breakpoints import go_on_at_breakpoints
+from zactor.live.interpreter.exit import NodeEnding
+from zactor.live.interpreter.orphans import MARK, end_leftovers
+from zactor.live.interpreter.subprocesses import ScriptLimit, ignore_interrupts
 from zactor.live.loop import NodeLoop
 from zactor.live.net.openfiles import first_limit
-from zactor.live.orphans import MARK, end_leftovers
+from zactor.live.output import stdout
 from zactor.live.process import NodeProcess, calm_allocator
-from zactor.live.subprocesses import ScriptLimit, ignore_interrupts
-from zactor.plugins import import_path, kept_imports
-from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.system.exit_codes import EXIT_ENDED
 from zactor.system.own_process import die_with_parent
-from zactor.values import masking
-from zactor.values.secret import Secret, marked
+from zactor.topology.plugins import import_path
+from zactor.values.secrets import masking
+from zactor.values.secrets.secret import Secret, marked
 from zactor.version import too_old_text
 
 EXIT_FAILED = 1

@@ -25,12 +25,12 @@ from importlib.util import find_spec
 from typing import NoReturn
 
 from zactor.live import main as live
-from zactor.live.exit import end_after
-from zactor.live.orphans import MARK, end_all, variable
-from zactor.plugins import registry, shipped
-from zactor.seams.seam import Seam
+from zactor.live.interpreter.exit import end_after
+from zactor.live.interpreter.orphans import MARK, end_all, variable
+from zactor.seams import Seam
 from zactor.system.own_process import die_with_parent, show_command_line
 from zactor.system.processes import command_line_of
+from zactor.topology.plugins import registry, shipped
 
 REQUEST_BYTES_MAX = 4096
 """Largest request in bytes: the name of a process, its mark, and some names of packages."""

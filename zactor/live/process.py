@@ -19,12 +19,14 @@ from typing import Any
 
 import msgspec
 
-import zactor.live.disk
-import zactor.live.ports  # noqa: F401 - `world.py` takes these when it needs them; here all forks share them
+import zactor.live.ports.ports
+import zactor.live.state.disk  # noqa: F401 - `world.py` takes both when it needs them; here all forks share them
 from zactor.account.dropped import watching_dropped
 from zactor.account.files import AccountFile
 from zactor.account.witness import KernelWitness
 from zactor.actor import Actor
+from zactor.deploys.code import kept_code, undeployed
+from zactor.deploys.code.loaded_code import checksums, listed_folders, loaded_files
 from zactor.errors import UserError
 from zactor.kernel.actors.stopping import UNFINISHED
 from zactor.kernel.caller import give_witness
@@ -32,29 +34,27 @@ from zactor.kernel.formats.layouts import Layout
 from zactor.kernel.formats.reports import CodeReport
 from zactor.kernel.queries.inspection import activity
 from zactor.kernel.versions import layouts_of
-from zactor.live import telemetry, tells
+from zactor.live import tells
 from zactor.live.assignment import Assignment as Assignment
 from zactor.live.assignment import Command as Command
 from zactor.live.assignment import ProcessReport as ProcessReport
 from zactor.live.assignment import encode_line as encode_line
 from zactor.live.book import Book
-from zactor.live.collector import COLLECT_AFTER, Collector
-from zactor.live.cow_snapshot import ImageStep
 from zactor.live.faults import ProcessFault
-from zactor.live.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
+from zactor.live.interpreter.collector import COLLECT_AFTER, Collector
+from zactor.live.monitoring.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
+from zactor.live.monitoring.pulse import PulseSender
+from zactor.live.monitoring.stalls import StallWatch
+from zactor.live.monitoring.vitals import VitalsSampler
+from zactor.live.monitoring.watchdog import LoopWatchdog
 from zactor.live.net import addresses
-from zactor.live.pulse import PulseSender
+from zactor.live.output import telemetry
 from zactor.live.rehearsal import is_rehearsal
-from zactor.live.stalls import StallWatch
-from zactor.live.stamps import Expected, StateMissing
-from zactor.live.state_folders import StateFolders, check_sharding
-from zactor.live.vitals import VitalsSampler
-from zactor.live.watchdog import LoopWatchdog
+from zactor.live.state.cow_snapshot import ImageStep
+from zactor.live.state.stamps import Expected, StateMissing
+from zactor.live.state.state_folders import StateFolders, check_sharding
 from zactor.live.world import LiveWorld, own_generators
 from zactor.message import MESSAGE_SIZE_MAX
-from zactor.plugins import kept_code, registry, undeployed
-from zactor.plugins.libraries import require_libraries
-from zactor.plugins.loaded_code import checksums, listed_folders, loaded_files
 from zactor.recording.file import RING_BYTES, Mapped
 from zactor.recording.firstfailure import put_aside, sibling
 from zactor.recording.recorder import Recorder
@@ -63,7 +63,9 @@ from zactor.system.own_process import keep_freed_memory
 from zactor.topology.facts import interface_of
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
-from zactor.values import masking
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.libraries import require_libraries
+from zactor.values.secrets import masking
 
 STOP_S = 0.8
 """Seconds for the last messages of nodes that have stopped to be sent."""
@@ -238,7 +240,7 @@ class NodeProcess:
         return self._kinds[key]
 
     def _about_code(self, started_ns: int) -> CodeReport:
-        """Describe the loaded code, which `up` and `restart` compare with the source: see `zactor.upgrades`."""
+        """Describe the loaded code, which `up` and `restart` compare with the source: see `zactor.deploys.checks`."""
         return {
             "code": dict(checksums),
             "files": loaded_files(started_ns),
@@ -361,7 +363,7 @@ class NodeProcess:
         self._report(ProcessReport("faults", number=number))
 
     def use_image(self, step: ImageStep) -> None:
-        """Do a step of a snapshot of the state: see `zactor.live.cow_snapshot`."""
+        """Do a step of a snapshot of the state: see `zactor.live.state.cow_snapshot`."""
         disk = self.world.disk
         number = step.number
         assert disk is not None, "a process has one"

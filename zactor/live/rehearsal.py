@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.plugins.apart import free_ports
 from zactor.storage.statefolder import REHEARSAL
+from zactor.topology.plugins.apart import free_ports
 from zactor.units import split_udp_address
 
 LOOPBACK = "127.0.0.1"

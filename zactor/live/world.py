@@ -24,25 +24,25 @@ from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.formats.wire import CONTROL, MAIL
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
-from zactor.live import stdout
 from zactor.live.book import PEER_TIMEOUT_NS, BookServer
 from zactor.live.book import Book as Book
 from zactor.live.book import BookEntry as BookEntry
 from zactor.live.calls import SHARED_THREADS, LibraryCalls
-from zactor.live.logs import USER_MARK, Lines
+from zactor.live.net.shared_memory import SWITCH, LiveSharedMemory
 from zactor.live.net.sockets import Sockets
-from zactor.live.shared_memory import SWITCH, LiveSharedMemory
-from zactor.plugins import shipped
+from zactor.live.output import stdout
+from zactor.live.output.logs import USER_MARK, Lines
 from zactor.system.machine import clocks, raw_ns, steady_clock_id
 from zactor.system.support import IS_LINUX
-from zactor.values.event_names import BY_USER
+from zactor.topology.plugins import shipped
+from zactor.values.texts.event_names import BY_USER
 from zactor.world import Call, InThread, Operation, PortOperation, Read, Recordings, Write
 from zactor.world import CallCancelled as CallCancelled
 
 if TYPE_CHECKING:  # a client needs none of these. For a process, `process.py` imports them before the fork.
-    from zactor.live.disk import LiveDisk
     from zactor.live.faults import ProcessFault, ProcessFaults
-    from zactor.live.ports import Ports
+    from zactor.live.ports.ports import Ports
+    from zactor.live.state.disk import LiveDisk
 
 LEAVE_S = 0.5
 
@@ -138,7 +138,7 @@ class LiveWorld:
         self.boot = 0
         self.disk: LiveDisk | None = None
         if state is not None:
-            from zactor.live.disk import LiveDisk
+            from zactor.live.state.disk import LiveDisk
 
             self.boot = _boot()
             self.disk = LiveDisk(state, self._disk_done, prepare, image_lost)
@@ -234,7 +234,7 @@ class LiveWorld:
     def _open_ports(self) -> Ports:
         """Return the ports of this process's actors, which are made when the first one is needed."""
         if self._ports is None:
-            from zactor.live.ports import Ports
+            from zactor.live.ports.ports import Ports
 
             self._ports = Ports(self._port_done, self._waits_for_readers)
             self._ports.is_rehearsal = self.is_rehearsal

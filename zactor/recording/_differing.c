@@ -1,5 +1,5 @@
 /* Finds the items of a list or a dict that may differ from their snapshots: the two functions of
-   zactor/debug/differing.py in C. That file has the rules, and `Rules.is_unchanged` decides all that is not seen here. */
+   zactor/debug/changes/differing.py in C. That file has the rules, and `Rules.is_unchanged` decides all that is not seen here. */
 
 #include "_tape.c" /* for `created` */
 

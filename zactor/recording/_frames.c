@@ -1,4 +1,4 @@
-/* Receives and sends many ZeroMQ messages in one call: the functions of zactor/live/port_frames.py in C. That file
+/* Receives and sends many ZeroMQ messages in one call: the functions of zactor/live/ports/port_frames.py in C. That file
    has the rules. The functions of libzmq come from the library that pyzmq has loaded, so no header of it is needed.
 
    No call blocks, so the GIL is kept. Each function stops at the first message that needs a decision of the port. */

@@ -154,7 +154,7 @@ static int put_value(Record *record, PyObject *value, int depth)
     return problem;
 }
 
-/* --- `has_secret` of zactor/values/secret.py */
+/* --- `has_secret` of zactor/values/secrets/secret.py */
 static int has_secret(const char *bytes, size_t size)
 {
     static const char mark[] = "\xf4\x8f\xbf\xbfsecret:"; /* with a digit in place of its last zero */

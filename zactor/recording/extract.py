@@ -48,8 +48,8 @@ from zactor.recording.file import (
 )
 from zactor.recording.mailbox import RecordedMailbox, each_row
 from zactor.recording.values import LostValue, thaw
-from zactor.values.codec import encoded, exactly
-from zactor.values.error_texts import IS_MASKED, failure_of
+from zactor.values.secrets.error_texts import IS_MASKED, failure_of
+from zactor.values.wire.codec import encoded, exactly
 
 V = TypeVar("V")
 

@@ -17,7 +17,7 @@ from zactor.actor import Actor, describe
 from zactor.errors import is_own_file
 from zactor.kernel.formats.layouts import answer_layout, layout_of
 from zactor.message import Opaque
-from zactor.values.secret import BLANK, holds_secret
+from zactor.values.secrets.secret import BLANK, holds_secret
 
 
 class Handling(msgspec.Struct, frozen=True, array_like=True):

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from zactor.kernel.formats.layouts import layout_of
 from zactor.message import encode
-from zactor.values.classes import is_shipped
-from zactor.values.secret import parts_in
+from zactor.values.secrets.secret import parts_in
+from zactor.values.types.classes import is_shipped
 
 
 class BodyShape(msgspec.Struct, frozen=True, array_like=True):

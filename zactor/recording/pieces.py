@@ -24,8 +24,8 @@ from zactor.recording.values import (
     recent_checksum_of,
 )
 from zactor.system.checksum import crc32c
-from zactor.values.array_pieces import ArrayPiece
-from zactor.values.bulk import Piece
+from zactor.values.arrays.array_pieces import ArrayPiece
+from zactor.values.wire.bulk import Piece
 
 LONG_BYTES = 1 << 20
 """Above this size, a reader gets an `ElidedPiece` for a piece, and no zeros."""

@@ -69,8 +69,8 @@ from zactor.recording.values import FUNCTIONS, NotRecordable, freeze, operation_
 from zactor.recording.variables import frozen_variables
 from zactor.stored_names import stored_name_of
 from zactor.system.hash_seed import HASH_SEED
-from zactor.values.bulk import packed_alone
-from zactor.values.codec import encoded, packer, widened
+from zactor.values.wire.bulk import packed_alone
+from zactor.values.wire.codec import encoded, packer, widened
 from zactor.version import VERSION
 from zactor.world import Hear, Operation
 

@@ -1,8 +1,8 @@
 """A scan turns the entries of one recording into a table with one row for each message, and a table of its turns.
 
 `_scan.c` scans if it was compiled, and `Scanner` otherwise; both give the same rows. A row has only what this process
-has seen: `debug/join.py` puts the two ends of a message together. Names are indices into `RecordingScan.names`. Times
-are readings of the process's monotonic clock, and 0 if unknown. A body stays encoded: the row has its place in
+has seen: `debug/runs/join.py` puts the two ends of a message together. Names are indices into `RecordingScan.names`.
+Times are readings of the process's monotonic clock, and 0 if unknown. A body stays encoded: the row has its place in
 `RecordingScan.content`.
 """
 

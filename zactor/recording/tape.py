@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 from zactor.recording.compile import compiled_path
 from zactor.system.checksum import crc32c
-from zactor.values.secret import has_secret
+from zactor.values.secrets.secret import has_secret
 
 HEADER = struct.Struct("@II")  # native byte order, so that a single store writes each field
 END = bytes(HEADER.size)

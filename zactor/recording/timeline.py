@@ -20,7 +20,7 @@ from zactor.kernel.scheduler import Kernel
 from zactor.message import NAME_LENGTH_MAX, encode
 from zactor.recording.file import LAP, POSTED, STALLED, WAITING
 from zactor.recording.rows import bounded_mail_row
-from zactor.values.text import readable
+from zactor.values.texts.text import readable
 from zactor.world import Call, InThread, Operation
 
 ENTRY_BYTES = 512

@@ -23,15 +23,17 @@ from zactor.kernel.tap import digest_of
 from zactor.message import MESSAGE_SIZE_MAX, Keyed, Message, Ref, encode
 from zactor.recording.objects import NotRecordable as NotRecordable
 from zactor.recording.objects import Placeholder, attributes_of, error_of, find_class, with_attributes
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 from zactor.stored_names import stored_name_of
 from zactor.system.checksum import crc32c
-from zactor.values import classes, codec, models, stored
-from zactor.values.array_pieces import StandInBytes
-from zactor.values.error_texts import IS_MASKED, failure_of, shown_error, wire_form
-from zactor.values.secret import MARK, Secret
-from zactor.values.shapes import byte_fields, is_model, is_struct, is_tensor, names_of
-from zactor.values.times import has_text
+from zactor.values.arrays.array_pieces import StandInBytes
+from zactor.values.secrets.error_texts import IS_MASKED, failure_of, shown_error, wire_form
+from zactor.values.secrets.secret import MARK, Secret
+from zactor.values.storing import stored
+from zactor.values.storing.times import has_text
+from zactor.values.types import classes, models
+from zactor.values.types.shapes import byte_fields, is_model, is_struct, is_tensor, names_of
+from zactor.values.wire import codec
 from zactor.world import Append, Call, InThread, Iterate
 
 PIECE_BYTES = 64 << 10

@@ -1,7 +1,8 @@
 """The vital signs of a process on disk: the file `PROCESS.vitals` in a run's folder, a ring of the newest samples.
 
 Each slot of the ring has a checksum, a size, and one sample as msgpack, by the names of the fields. So a reader skips a
-slot that is half written. All incarnations of a process share the ring. `zactor.live.vitals` takes the samples.
+slot that is half written. All incarnations of a process share the ring. `zactor.live.monitoring.vitals` takes the
+samples.
 """
 
 from __future__ import annotations

@@ -10,13 +10,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from .coretimer import CoreTimer
-from .diskspace import DiskSpace
-from .protocols import Core, SnapshotActivity
-from .service import Service
+from zactor.replication.consensus.coretimer import CoreTimer
+from zactor.replication.log.diskspace import DiskSpace
+from zactor.replication.protocols import Core, SnapshotActivity
+from zactor.replication.requests.service import Service
 
 if TYPE_CHECKING:
-    from .member import Member
+    from zactor.replication.member import Member
 
 
 @dataclass(eq=False, repr=False)

@@ -24,33 +24,31 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from zactor.kernel.actors.turn_disk import TurnDisk
 from zactor.message import Ref
-
-from .bootstrap import Founding
-from .coretimer import CoreTimer
-from .defining import Definer
-from .digests import Digests
-from .diskspace import DiskSpace
-from .driver import CoreDriver
-from .fingerprints import MachineCode
-from .health import GroupHealth
-from .identity_file import IdentityFile
-from .laggards import Laggards
-from .lending import StateLender
-from .lineage_guard import LineageGuard
-from .logfiles import LogFiles
-from .peering import Peering
-from .protocols import Core, CoreActions
-from .restarting import RestartReadiness
-from .roster import Roster
-from .saving import Saving
-from .service import Service
-from .snapshot_transfer import Cutting, Snapshots
-from .state_health import MachineHealth
+from zactor.replication.consensus.coretimer import CoreTimer
+from zactor.replication.consensus.health import GroupHealth
+from zactor.replication.consensus.laggards import Laggards
+from zactor.replication.consensus.peering import Peering
+from zactor.replication.driver import CoreDriver
+from zactor.replication.guards.digests import Digests
+from zactor.replication.guards.fingerprints import MachineCode
+from zactor.replication.guards.lending import StateLender
+from zactor.replication.guards.state_health import MachineHealth
+from zactor.replication.log.diskspace import DiskSpace
+from zactor.replication.log.logfiles import LogFiles
+from zactor.replication.log.saving import Saving
+from zactor.replication.log.snapshot_transfer import Cutting, Snapshots
+from zactor.replication.members.bootstrap import Founding
+from zactor.replication.members.identity_file import IdentityFile
+from zactor.replication.members.lineage_guard import LineageGuard
+from zactor.replication.members.restarting import RestartReadiness
+from zactor.replication.members.roster import Roster
+from zactor.replication.protocols import Core, CoreActions
+from zactor.replication.requests.defining import Definer
+from zactor.replication.requests.service import Service
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
-
-    from .member import Member
+    from zactor.replication.member import Member
 
 
 class MemberParts:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Container, Generator, Iterable
 from typing import Protocol, TypeVar
 
-from .doubts import ElectionDoubt
-from .saving import Sent
+from zactor.replication.log.saving import Sent
+from zactor.replication.members.doubts import ElectionDoubt
 
 
 class CoreReady(Protocol):

@@ -206,7 +206,7 @@ class Rewindable(Protocol):
 
 
 class Adapter:
-    """The base of the state machine that runs a typed `Machine` of the class `kind`: see `zactor/machines`.
+    """The base of the state machine that runs a typed `Machine` of the class `kind`: see `zactor/replication/machines`.
 
     Its version and settings come from the log (`defining.py`), and its digest has `DIGEST_PARTS` parts (`digests.py`).
     """

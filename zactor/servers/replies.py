@@ -19,7 +19,7 @@ from zactor.system.probes import has_tcp_counters
 from zactor.system.sockets import tcp_counters
 
 if TYPE_CHECKING:
-    from zactor.live.port_readers import WrittenFlag
+    from zactor.live.ports.port_readers import WrittenFlag
 
 FULL_BYTES = 64 << 20
 """While all backlogs together are larger than this, the gateway takes no large answers from nodes."""

@@ -10,11 +10,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from zactor.tracing import w3c
-from zactor.tracing.current import entered, make_current
+from zactor.telemetry import w3c
+from zactor.telemetry.current import entered, make_current
 
 if TYPE_CHECKING:
-    from zactor.tracing.spans import OpenSpan, SpanMaker
+    from zactor.telemetry.spans import OpenSpan, SpanMaker
 
 _METHODS = frozenset(("CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"))
 

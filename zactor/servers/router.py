@@ -6,7 +6,7 @@ libzmq limits messages, and not bytes: it collects the frames of an endless mess
 client that does not read. Both show in the counters that Linux keeps of each TCP connection. So this module reads
 the counters, and closes a connection that holds too much.
 
-On a system without these counters, the reply that fills a client's queue is a mark, as in `live/port_readers.py`.
+On a system without these counters, the reply that fills a client's queue is a mark, as in `live/ports/port_readers.py`.
 Nothing shows an endless message there.
 """
 
@@ -28,7 +28,7 @@ from zactor.live.net.curve import Admission, KeyPair, secure
 from zactor.live.net.curve import new_secret as new_secret
 from zactor.live.net.openfiles import raise_limit
 from zactor.live.net.tcp_monitor import EVENTS, NO_PROPERTIES, POLLIN, Bare, Monitor, has_properties
-from zactor.live.port_frames import best_functions
+from zactor.live.ports.port_frames import best_functions
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.servers.replies import ReplyMark, WaitingReplies
 from zactor.servers.replies import RouterClient as RouterClient

@@ -14,7 +14,7 @@ import msgspec
 from zactor.clients.aio import AsyncClient
 from zactor.errors import Refused
 from zactor.message import Message
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 
 if TYPE_CHECKING:
     from zactor import IdempotencyKey

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zactor.debug.commands import command_names, encoded_command_names
+from zactor.debug.display.commands import command_names, encoded_command_names
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.delivery.incoming import REPLY, IncomingMail
 from zactor.kernel.formats.layouts import MARK

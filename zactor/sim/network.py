@@ -23,7 +23,7 @@ from collections.abc import Callable, Mapping, Sequence
 from heapq import heappush
 from typing import TYPE_CHECKING, NamedTuple
 
-from zactor.debug.commands import encoded_command_names
+from zactor.debug.display.commands import encoded_command_names
 from zactor.errors import Refused, UserError
 from zactor.kernel.cell import Cell
 from zactor.kernel.connections.slow_links import introduction

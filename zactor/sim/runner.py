@@ -29,6 +29,7 @@ from zactor.account.stragglers import Straggler, holding_handlers, holding_troub
 from zactor.account.troubles import Trouble, detail_of
 from zactor.account.witness import KernelWitness, exception_trouble
 from zactor.actor import Actor, describe
+from zactor.deploys.code.loaded_code import namesake
 from zactor.errors import UserError
 from zactor.judges import roles
 from zactor.judges.invariants import Invariant, broken, call_method, invariant_named
@@ -41,36 +42,35 @@ from zactor.kernel.formats.work import ActorWork
 from zactor.kernel.queries.work import work_of
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, Opaque
-from zactor.plugins import registry
-from zactor.plugins.loaded_code import namesake
-from zactor.sim import swarm
-from zactor.sim.actor_states import state_lines
-from zactor.sim.aimless import aimless_warnings
 from zactor.sim.bounds import constant_of, draw_bounds, tiny
-from zactor.sim.departures import Departures
-from zactor.sim.effects import EffectGuard, effects_refused, real_folders_of
-from zactor.sim.escapes import check_libraries, guarded
-from zactor.sim.failure import FailurePlace, OperationEnd, ends_of
 from zactor.sim.faultless.course import RECOVERED_NS, ClientLoad, FaultlessCourse
 from zactor.sim.faultless.outcomes import OutcomeWitness
+from zactor.sim.faults import swarm
+from zactor.sim.faults.aimless import aimless_warnings
+from zactor.sim.faults.nemesis import Nemesis
+from zactor.sim.faults.operator import SimOperator
+from zactor.sim.faults.procedures import Procedures
+from zactor.sim.faults.targets import may_stay_away, targets_of
+from zactor.sim.faults.timelines import timelines
+from zactor.sim.faults.written_faults import WrittenFaults
+from zactor.sim.guards.effects import EffectGuard, effects_refused, real_folders_of
+from zactor.sim.guards.escapes import check_libraries, guarded
+from zactor.sim.guards.held_open import held_open, modules_in
+from zactor.sim.guards.shared_variables import VariableWatch
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS, Heap
-from zactor.sim.held_open import held_open, modules_in
 from zactor.sim.instant import InstantSimulation
 from zactor.sim.launcher import SimLauncher
-from zactor.sim.nemesis import Nemesis
-from zactor.sim.operator import SimOperator
-from zactor.sim.procedures import Procedures
-from zactor.sim.seen import LONGER_FOR_RARE, UNEXPLAINED, ClientHistory
-from zactor.sim.shared_variables import VariableWatch
-from zactor.sim.tally import Tally
-from zactor.sim.targets import may_stay_away, targets_of
-from zactor.sim.timelines import timelines
-from zactor.sim.trial_account import TrialAccount
+from zactor.sim.results.actor_states import state_lines
+from zactor.sim.results.departures import Departures
+from zactor.sim.results.failure import FailurePlace, OperationEnd, ends_of
+from zactor.sim.results.seen import LONGER_FOR_RARE, UNEXPLAINED, ClientHistory
+from zactor.sim.results.tally import Tally
+from zactor.sim.results.trial_account import TrialAccount
 from zactor.sim.world import Knobs, Log, ProcessWorld, Simulation
-from zactor.sim.written_faults import WrittenFaults
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.placement import with_replicas
+from zactor.topology.plugins import registry
 from zactor.topology.trials import FAULTS, OPERATIONS, Fault, Trial
 
 Word = Literal["ok", "violation", "unknown", "stuck", "idle"]

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from zactor.message import encode
-from zactor.values.words import lenient
+from zactor.values.input.words import lenient
 
 _encode = lenient(msgspec.msgpack.Encoder(enc_hook=repr, order="deterministic").encode)
 

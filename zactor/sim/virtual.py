@@ -20,11 +20,11 @@ from zactor.kernel.formats.wire import ConnectionRoute
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message, Ref
-from zactor.sim.async_steps import LoopOnDemand
+from zactor.sim.calls.async_steps import LoopOnDemand
+from zactor.sim.calls.stand_ins import AsyncStep, stand_in
 from zactor.sim.disk import MemoryDisk
-from zactor.sim.escapes import StandIns
+from zactor.sim.guards.escapes import StandIns
 from zactor.sim.heap import WALL_NS, Heap
-from zactor.sim.stand_ins import AsyncStep, stand_in
 from zactor.sim.world import Log
 from zactor.units import TimeSpan, to_ns
 from zactor.world import Call, Hear, InThread, Listen, Operation, Say, Write

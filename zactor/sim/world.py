@@ -27,14 +27,14 @@ from zactor.kernel.delivery.peers import ProcessEntry
 from zactor.kernel.formats.wire import CONTROL, ConnectionRoute
 from zactor.kernel.hooks import OwnerHooks
 from zactor.kernel.scheduler import Kernel
-from zactor.sim.async_steps import LoopOnDemand
+from zactor.sim.calls.async_steps import LoopOnDemand
+from zactor.sim.calls.stand_ins import AsyncStep, timed_stand_in
 from zactor.sim.clock import SimClock
 from zactor.sim.disk import Machine
-from zactor.sim.escapes import StandIns
+from zactor.sim.guards.escapes import StandIns
 from zactor.sim.heap import Heap, IntegerRng
 from zactor.sim.network import Datagrams, Network, SimUdpPort
-from zactor.sim.seen import repeatable
-from zactor.sim.stand_ins import AsyncStep, timed_stand_in
+from zactor.sim.results.seen import repeatable
 from zactor.sim.trace import BOOK, DISK, PASS, TIMER, Trace, traced
 from zactor.storage.statefolder import StateNote, carry_out, noting
 from zactor.world import Append, Call, InThread, Listen, Operation, PortOperation, Read, Say, Sync, SyncFolder, Write

@@ -33,7 +33,7 @@ SEAMS = {
     "durable_requests": "zactor.stateful.workflows.gateway:REQUESTS",
     "feed_routes": "zactor.stateful.feeds.gateway:ROUTES",
 }
-"""The provider of each seam of the core: see `zactor/seams/seam.py`. This module imports nothing."""
+"""The provider of each seam of the core: see `zactor/seams.py`. This module imports nothing."""
 
 COMMANDS = {"state": "zactor.stateful.durable.cli:app", "workflow": "zactor.stateful.workflows.cli:app"}
 """The commands that the platform adds to `zactor`. The core reads this table as text, so keep it a plain literal."""

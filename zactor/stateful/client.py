@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from zactor.clients.connection import AskFuture, RunConnection, SharedAskFuture
 from zactor.clients.platform_calls import CLIENT_CALLS, QueryParameters
-from zactor.home.address_books import BookFile
 from zactor.kernel.asking.numbered import ask_numbered
 from zactor.kernel.cell import Wait
+from zactor.live.home.address_books import BookFile
 from zactor.message import Message, Ref, detached
 from zactor.stateful.durable.idempotency import IdempotencyKey
 from zactor.stateful.durable.session import NumberedAsk, NumberedAsks, calls_with_key

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple, Protocol, TypeAlias
 
 from zactor.message import Message
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 from zactor.storage.statefolder import DURABLE
 
 FolderAside: TypeAlias = Callable[[str], Path]

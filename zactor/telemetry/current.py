@@ -13,7 +13,7 @@ import sys
 from contextvars import Context, ContextVar
 from typing import Any, NamedTuple, TypeAlias
 
-from zactor.tracing.w3c import FLAGS_AT, RANDOM, SAMPLED, SPAN_ID_AT, STATE_AT, checked_state, state_members
+from zactor.telemetry.w3c import FLAGS_AT, RANDOM, SAMPLED, SPAN_ID_AT, STATE_AT, checked_state, state_members
 
 entered: ContextVar[bytes | None] = ContextVar("entered_trace", default=None)
 """The context that zactor has made current for a handler, a step or a request."""

@@ -16,10 +16,10 @@ from collections.abc import Mapping
 from contextvars import copy_context
 from typing import Any
 
-from zactor.tracing.current import make_current
-from zactor.tracing.w3c import log_fields
-from zactor.values.masking import shown_text
-from zactor.values.text import readable
+from zactor.telemetry.current import make_current
+from zactor.telemetry.w3c import log_fields
+from zactor.values.secrets.masking import shown_text
+from zactor.values.texts.text import readable
 
 FAILURES_LOGGER = "zactor.failures"
 

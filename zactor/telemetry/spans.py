@@ -21,10 +21,10 @@ from opentelemetry import trace as api
 from opentelemetry.context import Context
 
 from zactor.errors import Cancelled, Refused
-from zactor.tracing.current import span_context_of, trace_of
-from zactor.tracing.failures import masked_copy
-from zactor.tracing.replayed import replayed_code
-from zactor.tracing.w3c import FLAGS_AT, SPAN_ID_AT, is_sampled
+from zactor.telemetry.current import span_context_of, trace_of
+from zactor.telemetry.failures import masked_copy
+from zactor.telemetry.replayed import replayed_code
+from zactor.telemetry.w3c import FLAGS_AT, SPAN_ID_AT, is_sampled
 from zactor.version import VERSION
 
 SpanKind: TypeAlias = Literal["INTERNAL", "SERVER", "CONSUMER"]

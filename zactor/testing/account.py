@@ -11,7 +11,7 @@ from zactor.account.stragglers import Straggler, is_unready
 from zactor.account.troubles import Trouble, merged, node_of, unchecked
 from zactor.account.witness import KernelWitness
 from zactor.testing.unasked import FailureKind, is_within
-from zactor.values.text import did_you_mean
+from zactor.values.texts.text import did_you_mean
 
 SEEN_MAX = 10_000
 """The most texts that are kept. A test may get errors in a long loop."""

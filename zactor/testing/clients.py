@@ -21,9 +21,9 @@ from zactor.kernel.caller import Caller, watch_results
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.hooks import report_raised
 from zactor.live.book import Book, BookEntry
-from zactor.plugins.apart import within
 from zactor.testing.loop import END_S, LOOK_S, StageLoop
 from zactor.testing.probe import Listener
+from zactor.topology.plugins.apart import within
 from zactor.units import to_ns
 
 if TYPE_CHECKING:

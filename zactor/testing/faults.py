@@ -16,12 +16,11 @@ from zactor.kernel.caller import filter_timers
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message
-from zactor.plugins.registry import did_you_mean, find
-from zactor.sim import swarm
-from zactor.sim.effects import EffectGuard, effects_refused
-from zactor.sim.escapes import check_libraries, guarded, noted_escape
+from zactor.sim.faults import swarm
+from zactor.sim.guards.effects import EffectGuard, effects_refused
+from zactor.sim.guards.escapes import check_libraries, guarded, noted_escape
+from zactor.sim.guards.held_open import held_open
 from zactor.sim.heap import SECOND_NS, Heap
-from zactor.sim.held_open import held_open
 from zactor.sim.holding import Holding, MessageSelection, WaitingLetter, means
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import Knobs, ProcessWorld, Simulation
@@ -34,6 +33,7 @@ from zactor.testing.story import shown
 from zactor.testing.timers import TimerHolding, TimerSelection
 from zactor.testing.worlds import SimulatedBackend
 from zactor.topology.model import PEER_TIMEOUT_NS, Instance, Process
+from zactor.topology.plugins.registry import did_you_mean, find
 from zactor.topology.trials import FAULTS, ON_REQUEST, Fault, fault_without_time
 from zactor.units import TimeSpan, to_ns, to_seconds
 

@@ -7,13 +7,13 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.shown import kind_of, unpacked
+from zactor.debug.display.shown import kind_of, unpacked
 from zactor.kernel.delivery.incoming import REPLY
 from zactor.kernel.formats.wire import PART
 from zactor.kernel.versions import read_answer, read_message
 from zactor.message import Opaque
 from zactor.sim.holding import ERROR, WaitingLetter
-from zactor.values.error_texts import failure_of
+from zactor.values.secrets.error_texts import failure_of
 
 
 @dataclass(frozen=True)

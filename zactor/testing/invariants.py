@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zactor.actor import Actor
-from zactor.debug.attributes import attributes_of, subject_of
-from zactor.debug.change_texts import attribute_of, change_texts
-from zactor.debug.changes import Change, ChangeFinder
-from zactor.debug.shown import own_message
+from zactor.debug.changes.attributes import attributes_of, subject_of
+from zactor.debug.changes.change_texts import attribute_of, change_texts
+from zactor.debug.changes.changes import Change, ChangeFinder
+from zactor.debug.display.shown import own_message
 from zactor.errors import UserError
 from zactor.judges.invariants import Invariant, broken, call_method, checked_invariant, invariant_named
 from zactor.judges.subjects import RunningActors, SubjectWatch
@@ -32,7 +32,7 @@ from zactor.sim.world import Log
 from zactor.testing.probe import Listener
 from zactor.testing.story import shown
 from zactor.testing.worlds import StageBackend
-from zactor.values.text import one_line
+from zactor.values.texts.text import one_line
 
 CHANGES_EACH = 3
 """So many of the last changes of each attribute are kept. Else heartbeats would hide the rare change of a role."""

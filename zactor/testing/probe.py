@@ -11,7 +11,7 @@ import msgspec
 
 from zactor.actor import Actor, Down, Up, on
 from zactor.context import Later
-from zactor.debug.shown import unpacked
+from zactor.debug.display.shown import unpacked
 from zactor.errors import Failure
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.caller import Caller
@@ -19,10 +19,10 @@ from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.wire import split
 from zactor.kernel.streaming.stream_reader import StreamInflow, StreamItems
 from zactor.message import BUILT_IN, Envelope, Message, Opaque, Stream, name_of_ref, no_message
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 from zactor.testing.story import shown
 from zactor.units import TimeSpan, to_ns
-from zactor.values.codec import encoded
+from zactor.values.wire.codec import encoded
 
 if TYPE_CHECKING:
     from zactor import IdempotencyKey

@@ -8,8 +8,8 @@ from typing import Any
 
 from zactor.actor import describe
 from zactor.launchers.launch import launch
-from zactor.plugins import registry
 from zactor.topology.build import Node, Topology
+from zactor.topology.plugins import registry
 
 KIND = "files.s3"
 

@@ -24,8 +24,6 @@ from zactor.actor import Actor, describe
 from zactor.clients.platform_calls import QueryParameters
 from zactor.clients.run_calls import RunCalls
 from zactor.clients.tracebacks import attach_traceback
-from zactor.debug import capture
-from zactor.debug.capture.listeners import InLoggingTest, InTurns
 from zactor.errors import DiskFailed, Failure, Refused
 from zactor.kernel.addresses import parse_address
 from zactor.kernel.caller import give_witness, watch_received_failures, watch_unasked_failures
@@ -35,11 +33,12 @@ from zactor.kernel.formats.work import ActorWork
 from zactor.kernel.observers import put_tap
 from zactor.kernel.queries.work import work_of
 from zactor.kernel.scheduler import Kernel
-from zactor.live.collector import uncollected
+from zactor.live.interpreter.collector import uncollected
+from zactor.logs import capture
+from zactor.logs.capture.listeners import InLoggingTest, InTurns
 from zactor.message import Keyed, Message, Ref, Stream
-from zactor.plugins.registry import MachineName, did_you_mean, find
-from zactor.sim.effects import EffectGuard, effects_refused
-from zactor.sim.escapes import SimulationEscape, StandIns
+from zactor.sim.guards.effects import EffectGuard, effects_refused
+from zactor.sim.guards.escapes import SimulationEscape, StandIns
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.launcher import fill
 from zactor.testing import log_setting, unexplained
@@ -52,14 +51,15 @@ from zactor.testing.unasked import FailureKind, UnaskedFailures
 from zactor.testing.worlds import StageBackend, VirtualBackend, exits_raised
 from zactor.topics import Interest, Interests, foreign_wildcard
 from zactor.topology.model import Instance, Process
+from zactor.topology.plugins.registry import MachineName, did_you_mean, find
 from zactor.topology.read import load
 from zactor.units import TimeSpan, to_ns, to_seconds
-from zactor.values.comparing import fits
-from zactor.values.event_names import LoggedFields
-from zactor.values.rules import has_rules
-from zactor.values.shapes import arms_of
-from zactor.values.text import join
-from zactor.values.words import WrongValueError, typed
+from zactor.values.input.words import WrongValueError, typed
+from zactor.values.texts.event_names import LoggedFields
+from zactor.values.texts.text import join
+from zactor.values.types.comparing import fits
+from zactor.values.types.rules import has_rules
+from zactor.values.types.shapes import arms_of
 
 if TYPE_CHECKING:
     import httpx

@@ -14,7 +14,7 @@ from zactor.actor import Actor
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Message
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import Simulation
 from zactor.topology.model import Instance

@@ -15,9 +15,9 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Down, LinkChanged, Up
-from zactor.debug.commands import step_in
-from zactor.debug.machine_steps import ShownStep
-from zactor.debug.shown import kind_of, own_message, text_of, unpacked
+from zactor.debug.display.commands import step_in
+from zactor.debug.display.shown import kind_of, own_message, text_of, unpacked
+from zactor.debug.replays.machine_steps import ShownStep
 from zactor.kernel.actors.timing import keeps_shards
 from zactor.kernel.addresses import WhoLeads, place_in
 from zactor.kernel.cell import Cell, Mail, chain_of, sender_name
@@ -26,7 +26,7 @@ from zactor.kernel.events import STAMPS
 from zactor.message import Opaque, bulk_fields
 from zactor.sim.world import Log
 from zactor.testing.stateful_nodes import staged_entities
-from zactor.values.phrases import shortened
+from zactor.values.texts.phrases import shortened
 
 EVENTS_MAX = 40
 """The last events that a failure shows: about one screen."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from zactor.debug.shown import own_message
+from zactor.debug.display.shown import own_message
 from zactor.kernel.actors.timing import keeps_shards
 from zactor.kernel.cell import Cell
 from zactor.sim.holding import means

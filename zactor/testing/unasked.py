@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple, TypeAlias
 
 from zactor.errors import is_parked_text
-from zactor.values.phrases import plural
+from zactor.values.texts.phrases import plural
 
 LISTED_MAX = 3
 """The most failures that an error shows with their tracebacks."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 if TYPE_CHECKING:
     from zactor.account.troubles import Trouble

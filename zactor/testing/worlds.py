@@ -11,10 +11,10 @@ from typing import Any, NoReturn, Protocol
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER
 from zactor.sim.disk import MemoryDisk
-from zactor.sim.escapes import StandIns
+from zactor.sim.faults.nemesis import Nemesis
+from zactor.sim.guards.escapes import StandIns
 from zactor.sim.heap import Heap
 from zactor.sim.launcher import Fill, SimLauncher
-from zactor.sim.nemesis import Nemesis
 from zactor.sim.network import Network
 from zactor.sim.virtual import Virtual, VirtualWorld
 from zactor.sim.world import Log, ProcessWorld, Simulation

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from zactor.values.secret import BLANK
+from zactor.values.secrets.secret import BLANK
 
 LINE_END = sys.maxsize
 """A column behind every line."""

@@ -10,17 +10,17 @@ import msgspec
 
 from zactor.actor import Actor, ActorLink, NodeConfig, describe
 from zactor.errors import UserError
-from zactor.plugins import registry
-from zactor.plugins.settings import convert_settings
 from zactor.topology.diagnostics import Diagnostics, join
 from zactor.topology.facts import asked_of, secrets_of
 from zactor.topology.imports import Imports
 from zactor.topology.links import Links, expand
 from zactor.topology.model import NodeSpec, node_name
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.settings import convert_settings
 from zactor.topology.refitting import refit_settings
 from zactor.topology.source import SourceTree
 from zactor.topology.subscriptions import check_topics
-from zactor.values.words import digits_kept
+from zactor.values.input.words import digits_kept
 
 
 def find_kinds(

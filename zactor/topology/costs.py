@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from zactor.actor import Need
 from zactor.topology.hosts import zone_of
 from zactor.topology.model import Host, Topology
-from zactor.values.phrases import plural
+from zactor.values.texts.phrases import plural
 
 
 def costs(topology: Topology) -> list[str]:

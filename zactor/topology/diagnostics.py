@@ -14,8 +14,8 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.topology.blanking import Blanking, Span, WrittenValue, blank
-from zactor.values.text import join as join
-from zactor.values.text import word as word
+from zactor.values.texts.text import join as join
+from zactor.values.texts.text import word as word
 
 SHOWN_LENGTH_MAX = 100
 """Most characters of a source line that are shown. A longer line is cut around the place of the error."""

@@ -16,13 +16,13 @@ from typing import NamedTuple
 import msgspec
 
 from zactor.errors import UserError
+from zactor.telemetry.variables import SETUP
 from zactor.topology.compose import OPTION, VARIABLE, check_reading
 from zactor.topology.diagnostics import Diagnostics
 from zactor.topology.model import Env, NodeSpec, Process, path_in
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
-from zactor.tracing.variables import SETUP
-from zactor.values.text import join, read_text, readable, word
+from zactor.values.texts.text import join, read_text, readable, word
 
 FILE_SIZE_MAX = 1 << 20
 """Largest `env_file`, in bytes."""

@@ -14,9 +14,9 @@ from zactor.declarations import COMMON_NAMES, hook_of
 from zactor.errors import WARNINGS_BY_CLASS, UserError
 from zactor.kernel.runtime import HOOK_NAMES, class_of
 from zactor.message import Opaque
-from zactor.plugins import registry
 from zactor.topology.model import NodeSpec
-from zactor.values.secret import holds_secret
+from zactor.topology.plugins import registry
+from zactor.values.secrets.secret import holds_secret
 
 T = TypeVar("T")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from zactor.replication.membership import GROUP_LINKS
+from zactor.replication.members.membership import GROUP_LINKS
 from zactor.topology.model import Instance, Topology
 
 ROLLING_PROCESSES_MIN = 3

@@ -13,13 +13,13 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
-from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.topology.model import Host, Instance, NodeSpec, Process, Topology
+from zactor.topology.plugins.registry import did_you_mean
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 from zactor.units import is_loopback
-from zactor.values.urls import is_url, masked
+from zactor.values.secrets.urls import is_url, masked
 
 HOST_KEYS = ("address", "listen", "ssh", "ports", "zone", "python", "folder")
 

@@ -21,12 +21,12 @@ from msgspec.structs import replace
 from zactor.actor import Actor
 from zactor.errors import UserError
 from zactor.message import Message
-from zactor.plugins import clashes, main_file, registry, shipped
-from zactor.plugins.apart import is_throwaway, within
-from zactor.plugins.import_path import ImportPath
+from zactor.telemetry.variables import SETUP
 from zactor.topology.model import Process, Topology
+from zactor.topology.plugins import clashes, main_file, registry, shipped
+from zactor.topology.plugins.apart import is_throwaway, within
+from zactor.topology.plugins.import_path import ImportPath
 from zactor.topology.shared_modules import files_of
-from zactor.tracing.variables import SETUP
 
 _NAME_OF_CODE = re.compile(r"\w:[^\W\d]")
 """Finds a setting such as `shop.web:app`, but no address such as `localhost:8000`."""

@@ -8,13 +8,13 @@ from pathlib import Path
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
 from zactor.kernel.actors.life import Lifecycle
-from zactor.plugins import registry
-from zactor.plugins.apart import import_as_launched
-from zactor.plugins.settings import typed_settings
 from zactor.topology.imports import Imports
 from zactor.topology.model import Instance, Process, Topology
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.apart import import_as_launched
+from zactor.topology.plugins.settings import typed_settings
 from zactor.topology.shared_modules import check_here
-from zactor.values import droppable_fields
+from zactor.values.storing import droppable_fields
 
 DURABLE_NOW = "durable now"
 
@@ -28,7 +28,7 @@ def workflows_in(topology: Topology) -> dict[str, Instance]:
 def kinds_in(processes: Iterable[Process], names: Collection[str] | None = None) -> dict[str, type[Actor]]:
     """Return the class of each instance in `names`, or of all. Each class is imported with its process's environment.
 
-    Commands call this in a throwaway process: see `zactor.plugins.apart`. Raises `UserError`.
+    Commands call this in a throwaway process: see `zactor.topology.plugins.apart`. Raises `UserError`.
     """
     found: dict[str, type[Actor]] = {}
     processes = list(processes)

@@ -14,13 +14,13 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from zactor.actor import Actor, ActorLink, describe
+from zactor.deploys.code.loaded_code import namesake
 from zactor.kernel.queries.descriptions import passes_on
 from zactor.kernel.versions import twin_of
 from zactor.message import BUILT_IN, Message, Opaque
-from zactor.plugins.loaded_code import namesake
-from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Diagnostics, join, word
 from zactor.topology.model import NodeSpec, Topology, node_name
+from zactor.topology.plugins.registry import did_you_mean
 
 if TYPE_CHECKING:  # `down` and `restart` need `expand`, and not the reader of YAML, which is slow to import
     from zactor.topology.source import SourceTree

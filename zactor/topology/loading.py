@@ -1,4 +1,4 @@
-"""Loads a topology for a command without importing code of users into the command: see `zactor.plugins.apart`."""
+"""Loads a topology for a command without importing code of users into the command: see `plugins/apart.py`."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.plugins.apart import apart, quietly
 from zactor.topology.compose import FILE_SIZE_MAX, Overrides, overrides_from
 from zactor.topology.diagnostics import Diagnostic, Diagnostics, TopologyError
 from zactor.topology.hosts import off_hosts
 from zactor.topology.model import Topology, file_and_class
+from zactor.topology.plugins.apart import apart, quietly
 from zactor.topology.python_file import topology_name
 from zactor.topology.read import composed, read, read_python
 from zactor.topology.secrets import SIZE_MAX, wants_piped
 from zactor.topology.values import is_name
 from zactor.units import format_size
-from zactor.values.text import decode_text, read_text
+from zactor.values.texts.text import decode_text, read_text
 
 PIPED = "<stdin>"
 """The file name of a topology that comes by standard input. Its paths are relative to the current folder."""

@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from zactor.actor import Need
 from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding
-from zactor.plugins.import_path import ImportPath
 from zactor.supervision import SECOND_NS, Supervision
 from zactor.topics import Interests, Keep
+from zactor.topology.plugins.import_path import ImportPath
 from zactor.topology.trials import Fault, Trial
 
 READ_LOG = "replication.ReadLog"

@@ -23,10 +23,10 @@ from zactor.topology.compose import OPTION, VARIABLE, two_readings
 from zactor.topology.diagnostics import Diagnostics, join
 from zactor.topology.secrets import Steps, type_at
 from zactor.topology.source import SourceTree
-from zactor.values.secret import holds_secret
-from zactor.values.shapes import arms_of, resolved
-from zactor.values.type_descriptions import describe_type
-from zactor.values.words import typed
+from zactor.values.input.words import typed
+from zactor.values.secrets.secret import holds_secret
+from zactor.values.types.shapes import arms_of, resolved
+from zactor.values.types.type_descriptions import describe_type
 
 
 def refit_settings(

@@ -31,9 +31,9 @@ from zactor.topology.model import (
 from zactor.topology.sharding import ACTIVE_MAX, COPIES_MAX
 from zactor.topology.trials import FAULTS, OPERATIONS, PLACES
 from zactor.units import BANDWIDTH_FORMS, DURATION_FORMS, Unit
-from zactor.values.hints import type_hints
-from zactor.values.secret import is_secret
-from zactor.values.shapes import is_model
+from zactor.values.secrets.secret import is_secret
+from zactor.values.types.hints import type_hints
+from zactor.values.types.shapes import is_model
 
 Schema = dict[str, Any]
 

@@ -19,9 +19,9 @@ from zactor.topology.diagnostics import Diagnostics, Position
 from zactor.topology.environment import Environments
 from zactor.topology.model import SecretSource
 from zactor.topology.source import SourceTree
-from zactor.values.secret import holds_secret, is_secret
-from zactor.values.shapes import arms_of, bare, hints_of, is_model, is_struct
-from zactor.values.text import join, read_text
+from zactor.values.secrets.secret import holds_secret, is_secret
+from zactor.values.texts.text import join, read_text
+from zactor.values.types.shapes import arms_of, bare, hints_of, is_model, is_struct
 
 SIZE_MAX = 1 << 20
 """Largest file of a secret, in bytes."""

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zactor.errors import UserError
-from zactor.plugins import clashes, registry
-from zactor.plugins.clashes import UsersFile
 from zactor.topology.diagnostics import Diagnostics, join
 from zactor.topology.model import Instance, Process
+from zactor.topology.plugins import clashes, registry
+from zactor.topology.plugins.clashes import UsersFile
 
 if TYPE_CHECKING:  # its YAML parser would slow down `zactor ask`
     from zactor.topology.source import SourceTree

@@ -28,8 +28,8 @@ from ruamel.yaml.reader import ReaderError
 
 from zactor.topology.blanking import WrittenValue, guess_values, is_private
 from zactor.topology.diagnostics import Diagnostics, Position, join, word
-from zactor.values.secret import BLANK
-from zactor.values.words import number
+from zactor.values.input.words import number
+from zactor.values.secrets.secret import BLANK
 
 DEPTH_MAX = 32
 """Most levels of a tree, aliases followed. Nested settings need a few; the readers of the tree are recursive."""

@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zactor.actor import Actor, describe
+from zactor.deploys.code.loaded_code import namesake
 from zactor.kernel.versions import twin_of
 from zactor.message import Opaque
-from zactor.plugins.loaded_code import namesake
-from zactor.plugins.registry import did_you_mean
 from zactor.topics import (
     EACH_KEY,
     INTERESTS_MAX,
@@ -26,6 +25,7 @@ from zactor.topics import (
 from zactor.topology.diagnostics import Diagnostics, join, word
 from zactor.topology.links import complaint
 from zactor.topology.model import NodeSpec, node_name
+from zactor.topology.plugins.registry import did_you_mean
 from zactor.topology.source import SourceTree
 from zactor.topology.values import Values
 

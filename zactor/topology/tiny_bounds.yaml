@@ -1,6 +1,6 @@
 # The tables of tiny values that a trial names under `sim.bounds`, as in `kv: tiny`. A row has a constant of zactor's
 # source, and the values from which a seed draws. Bundles store these names, so each module needs a row in
-# zactor/stored_names/table.py.
+# zactor/stored_names.py.
 
 durable:
   zactor.stateful.durable.client_sessions.SESSIONS_MAX: [2, 4]

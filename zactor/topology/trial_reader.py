@@ -13,18 +13,18 @@ import msgspec
 from zactor.actor import describe
 from zactor.errors import UserError
 from zactor.judges.workload import Workload
-from zactor.plugins import registry
-from zactor.plugins.registry import did_you_mean
 from zactor.topology.check import check_settings
 from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.topology.hosts import zone_of
 from zactor.topology.links import complaint
 from zactor.topology.model import REPLICA_COUNT_MAX, Host, NodeSpec
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.registry import did_you_mean
 from zactor.topology.source import SourceTree, parse
 from zactor.topology.trials import FAULTS, OPERATIONS, PLACES, DownLimit, Fault, FaultType, SteadyPath, Trial
 from zactor.topology.values import Values
 from zactor.units import parse_bandwidth, parse_duration
-from zactor.values.words import floats
+from zactor.values.input.words import floats
 
 CLIENTS_MAX = 64
 FAULTS_MAX = 10_000

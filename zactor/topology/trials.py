@@ -81,7 +81,7 @@ OPERATIONS: dict[str, FaultType] = {
     "restore": FaultType("node"),
     "discard": FaultType("node"),
 }
-"""The faults that operators cause, by name; see `zactor.sim.procedures`.
+"""The faults that operators cause, by name; see `zactor.sim.faults.procedures`.
 
 An operation picks one of the instances that it names, and waits for the operation before. Operations are drawn only
 where a trial names them.

@@ -11,9 +11,9 @@ from decimal import Decimal
 from typing import Any, TypeVar
 
 from zactor.errors import UserError
-from zactor.plugins.registry import did_you_mean
 from zactor.topology.diagnostics import Diagnostics, Position, join, word
 from zactor.topology.model import NAME_LENGTH_MAX
+from zactor.topology.plugins.registry import did_you_mean
 from zactor.topology.source import SourceTree
 from zactor.units import DURATION_FORMS, format_duration, parse_duration
 

@@ -21,10 +21,10 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from zactor.actor import Actor
-from zactor.debug.commands import NO_MACHINE, command_form, step_in
-from zactor.debug.formatting import Contents
-from zactor.debug.machine_steps import ShownStep
-from zactor.debug.shown import TEXT_LENGTH_MAX, own_message, text_of
+from zactor.debug.display.commands import NO_MACHINE, command_form, step_in
+from zactor.debug.display.formatting import Contents
+from zactor.debug.display.shown import TEXT_LENGTH_MAX, own_message, text_of
+from zactor.debug.replays.machine_steps import ShownStep
 from zactor.errors import AskTimeout, ConnectionLost, UserError
 from zactor.kernel.addresses import place_in
 from zactor.kernel.cell import NOTHING, Cell, Mail, Wait, chain_of, mails_of, sender_name
@@ -37,7 +37,7 @@ from zactor.recording.handlers import Code, handlers_of
 from zactor.recording.machines import shapes_of
 from zactor.recording.scan import RecordingFacts
 from zactor.sim import runner
-from zactor.sim.failure import FailurePlace
+from zactor.sim.results.failure import FailurePlace
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.world import Log, ProcessWorld, Simulation
 from zactor.topology.model import Instance, Topology

@@ -21,7 +21,6 @@ import msgspec
 
 from zactor.account.troubles import Trouble
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.judges.verdict import lines
 from zactor.kernel.caller import give_witness
 from zactor.launchers.control import chosen, fault_of
@@ -29,23 +28,25 @@ from zactor.launchers.local import Local
 from zactor.launchers.processes import STARTUP_S
 from zactor.launchers.run import Run
 from zactor.live.faults import Kind, ProcessFault
+from zactor.live.home.folders import Home
 from zactor.live.world import Book, LiveWorld, own_generators
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 from zactor.recording.file import RING_BYTES, Mapped
 from zactor.recording.recorder import Recorder
-from zactor.sim import runner, swarm
+from zactor.sim import runner
+from zactor.sim.faults import swarm
+from zactor.sim.faults.targets import targets_of
 from zactor.sim.heap import Heap
+from zactor.sim.results.seen import LONGER_FOR_RARE, UNEXPLAINED, ClientHistory
+from zactor.sim.results.trial_account import TOO_LATE, TrialAccount
 from zactor.sim.runner import TrialEnd, Word
-from zactor.sim.seen import LONGER_FOR_RARE, UNEXPLAINED, ClientHistory
-from zactor.sim.targets import targets_of
-from zactor.sim.trial_account import TOO_LATE, TrialAccount
 from zactor.topology.hosts import at_place, off_hosts
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance, Topology
 from zactor.topology.trials import Fault
 from zactor.trials.chaos_account import ChaosAccount
-from zactor.values.event_names import BY_USER
-from zactor.values.text import Say
+from zactor.values.texts.event_names import BY_USER
+from zactor.values.texts.text import Say
 
 PLAYABLE = ("kill", "pause", "partition", "slow")
 """The faults that a trial can cause in real processes."""

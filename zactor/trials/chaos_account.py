@@ -19,11 +19,11 @@ from zactor.account.troubles import Trouble, detail_of, node_of, place_of
 from zactor.account.witness import KernelWitness, Life, Record
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
-from zactor.home.folders import Home
 from zactor.kernel.formats.wire import InspectWork
 from zactor.kernel.formats.work import ActorWork
 from zactor.launchers.run import Run, file_stem
-from zactor.sim.trial_account import TrialAccount
+from zactor.live.home.folders import Home
+from zactor.sim.results.trial_account import TrialAccount
 
 ANSWER_S = 2.0
 """The time in which a process has to say what its handlers wait for. Otherwise it counts as blocked in that look."""

@@ -20,10 +20,10 @@ import msgspec
 
 from zactor.actor import Actor, Handler
 from zactor.judges.workload import Workload
-from zactor.plugins import registry, shipped
 from zactor.sim import runner
-from zactor.sim.escapes import is_users_file
+from zactor.sim.guards.escapes import is_users_file
 from zactor.topology.model import Topology
+from zactor.topology.plugins import registry, shipped
 
 _SHIPPED_FOLDERS = (f"{Path(__file__).resolve().parents[1]}/", f"{shipped.FOLDER}/")
 

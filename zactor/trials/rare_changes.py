@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from enum import Enum
 from itertools import takewhile
 
-from zactor.debug.change_texts import attribute_of
-from zactor.debug.changes import Change
-from zactor.debug.snapshots import MISSING, Field
+from zactor.debug.changes.change_texts import attribute_of
+from zactor.debug.changes.changes import Change
+from zactor.debug.changes.snapshots import MISSING, Field
 
 WORDS_MAX = 6
 """An attribute with more different words holds names or ids, and no state of a protocol."""

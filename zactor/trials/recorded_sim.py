@@ -17,24 +17,24 @@ import msgspec
 
 from zactor.clocks.hlc import from_wall
 from zactor.debug.crashes import Reports
-from zactor.debug.sim_info import FILE, Hit, SimProcessInfo, TrialNote
-from zactor.home.folders import command_name, make_folder
+from zactor.debug.runs.sim_info import FILE, Hit, SimProcessInfo, TrialNote
 from zactor.kernel.formats.wire import decode_frame, unfolded
 from zactor.kernel.scheduler import Kernel
 from zactor.launchers.processes import file_stem
-from zactor.live.logs import Lines
+from zactor.live.home.folders import command_name, make_folder
+from zactor.live.output.logs import Lines
 from zactor.recording.file import MemoryRecording
 from zactor.recording.recorder import Recorder
 from zactor.sim import runner
-from zactor.sim.effects import real_folders_of
+from zactor.sim.guards.effects import real_folders_of
 from zactor.sim.heap import WALL_NS
+from zactor.sim.results.tally import Tally
 from zactor.sim.runner import SeedPlan, SeedResult
-from zactor.sim.tally import Tally
 from zactor.sim.world import Log, ProcessWorld, Simulation
 from zactor.topology.model import Instance, Topology
 from zactor.topology.trials import fault_without_time
-from zactor.values.event_names import TRUE_NS
-from zactor.values.words import encode
+from zactor.values.input.words import encode
+from zactor.values.texts.event_names import TRUE_NS
 
 LOG = "sim.jsonl"
 

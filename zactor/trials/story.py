@@ -23,9 +23,9 @@ from zactor.judges.workload import INVOKED
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS
 from zactor.trials.causes import ActorInput, Examination
 from zactor.units import format_duration, with_units
-from zactor.values.event_names import BY_USER, OWN_EVENTS, STAMPS, sort_of_event
-from zactor.values.phrases import counted, first_few, shortened
-from zactor.values.text import one_line
+from zactor.values.texts.event_names import BY_USER, OWN_EVENTS, STAMPS, sort_of_event
+from zactor.values.texts.phrases import counted, first_few, shortened
+from zactor.values.texts.text import one_line
 
 LINES_MAX = 80
 """The length of a story, with its faults, its folds and its changes."""

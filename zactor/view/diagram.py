@@ -6,9 +6,9 @@ import html
 import re
 from collections.abc import Callable, Iterator
 
-from zactor.debug.diagram_steps import DiagramStep
-from zactor.values.phrases import shortened
-from zactor.values.widths import padded_to, width_of
+from zactor.debug.display.diagram_steps import DiagramStep
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.widths import padded_to, width_of
 
 LABEL_LENGTH_MIN = 24
 

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import msgspec
 
-from zactor.home.folders import Home
-from zactor.seams.seam import Seam
+from zactor.live.home.folders import Home
+from zactor.seams import Seam
 
 PageReader = Callable[[str, Mapping[str, str]], Awaitable[object]]
 """A function that answers a page's question, given with its parameters, by a value for JSON. Raises `ZactorError`."""

@@ -13,13 +13,13 @@ from typing import Any
 
 import numpy as np
 
-from zactor.debug.formatting import LENGTH_MAX
-from zactor.debug.handler_source import source_of
-from zactor.debug.run import PROGRAMS, RunFolder, RunNode, shown_level
-from zactor.debug.spans import LogMark, Span
+from zactor.debug.display.formatting import LENGTH_MAX
+from zactor.debug.display.handler_source import source_of
+from zactor.debug.runs.run import PROGRAMS, RunFolder, RunNode, shown_level
+from zactor.debug.runs.spans import LogMark, Span
 from zactor.kernel.formats.wire import gateway_prefix
 from zactor.recording.scan import ASK, FAR, TIMER
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 from zactor.view.requests import PageRequests
 
 MESSAGES_MAX = 2_000_000

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from zactor.debug.formatting import short_name
-from zactor.debug.run import RunFolder
+from zactor.debug.display.formatting import short_name
+from zactor.debug.runs.run import RunFolder
 from zactor.message import format_id
 from zactor.recording.scan import TIMER
 

@@ -25,12 +25,12 @@ from zactor.debug.request.model import (
     WaterfallRow,
 )
 from zactor.debug.request.reading import read_request
-from zactor.debug.run import RunFolder
-from zactor.debug.trace import Traces
-from zactor.debug.verdicts import BAD_FATES
+from zactor.debug.runs.run import RunFolder
+from zactor.debug.runs.trace import Traces
+from zactor.debug.runs.verdicts import BAD_FATES
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
-from zactor.values.phrases import cut_after, span_text
+from zactor.values.texts.phrases import cut_after, span_text
 
 LATEST_MAX = 20_000
 NOTABLE_MAX = 1_000

@@ -18,7 +18,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from zactor.errors import ZactorError
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 from zactor.view.document import document
 from zactor.view.pages import runs_page
 from zactor.view.parts import Parts

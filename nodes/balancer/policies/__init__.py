@@ -17,7 +17,7 @@ from __future__ import annotations
 from typing import Annotated, TypeAlias
 
 from zactor.errors import UserError
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 from zactor.units import Unit
 
 from .checked import objection

@@ -15,8 +15,8 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
 from zactor.errors import ActorFailed
-from zactor.plugins.registry import place_of
-from zactor.values.hints import signature_of
+from zactor.topology.plugins.registry import place_of
+from zactor.values.types.hints import signature_of
 
 from ..workers import PoolWorker, Request, Workers
 from .performance import Performance

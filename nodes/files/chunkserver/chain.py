@@ -37,7 +37,7 @@ import msgspec
 from zactor.actor import Actor, Down, Up
 from zactor.errors import Failure
 from zactor.message import Envelope, Ref
-from zactor.replication.inflight import slowest_ns
+from zactor.replication.consensus.inflight import slowest_ns
 
 from ..messages import Chain, ChainBroken, SealChunk, WriteChunk
 

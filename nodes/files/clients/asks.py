@@ -7,7 +7,7 @@ from typing import Any
 
 from zactor.errors import Failure
 from zactor.message import Message, Ref
-from zactor.replication.client import Caller
+from zactor.replication.clients.client import Caller
 
 from ..messages import CopyChunk, StoreSmall, WriteChunk
 from .transfers import Transfer, TransferWatch

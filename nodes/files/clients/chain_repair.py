@@ -24,7 +24,7 @@ the client does both, so the servers keep no list of sent updates.
 from __future__ import annotations
 
 from zactor.errors import Failure, Refused
-from zactor.replication.client import Caller, RetryBudget
+from zactor.replication.clients.client import Caller, RetryBudget
 
 from ..messages import CopyChunk, ReopenChunk
 from ..operations import Begun, Rechain

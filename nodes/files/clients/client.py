@@ -17,7 +17,7 @@ import msgspec
 
 from zactor.errors import Failure, Forbidden
 from zactor.message import Ref
-from zactor.replication.client import Caller, RetryBudget
+from zactor.replication.clients.client import Caller, RetryBudget
 from zactor.replication.messages import Level, Unavailable
 
 from ..chunks import block_checksums, seal_crc, unpack_checksums

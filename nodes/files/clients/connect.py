@@ -17,8 +17,8 @@ import msgspec
 
 from zactor.clients.blocking import AsyncClient, Client, ClientClosed
 from zactor.errors import Failure, UserError
-from zactor.home.discovery import find_running
-from zactor.home.folders import Home
+from zactor.live.home.discovery import find_running
+from zactor.live.home.folders import Home
 from zactor.message import Ref
 from zactor.replication.messages import Level
 

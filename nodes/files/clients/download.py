@@ -20,7 +20,7 @@ import msgspec
 
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.message import Ref
-from zactor.replication.client import Caller, RetryBudget, forget
+from zactor.replication.clients.client import Caller, RetryBudget, forget
 
 from ..chunks import bad_block, block_count, seal_crc, unpack_checksums
 from ..messages import BLOCK_SIZE, HOLE, READ_SIZE, FileRange, Piece, ReadChecksums, ReadChunk

@@ -33,8 +33,8 @@ from fsspec.mapping import FSMap
 from fsspec.utils import isfilelike, stringify_path
 
 from zactor.errors import Failure, UserError
-from zactor.home.discovery import find_running
-from zactor.home.folders import FILE_SUFFIXES
+from zactor.live.home.discovery import find_running
+from zactor.live.home.folders import FILE_SUFFIXES
 from zactor.storage.atomic import is_no_file
 
 from ..messages import IsAFolder, NotAFolder

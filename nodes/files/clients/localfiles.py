@@ -27,8 +27,8 @@ from zactor.system.files import copy_xattrs
 from zactor.system.polling import becomes_readable
 from zactor.system.terminal import takes_escapes
 from zactor.units import format_size
-from zactor.values.terminal_guard import redraw_line
-from zactor.values.text import harmless, readable
+from zactor.values.texts.terminal_guard import redraw_line
+from zactor.values.texts.text import harmless, readable
 
 from .plans import LocalStat
 from .source import Readable

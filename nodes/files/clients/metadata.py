@@ -1,8 +1,9 @@
 """The client's connection to the metadata server: changes and queries of the namespace, all in one session.
 
-`zactor.replication.client` finds the leader, and makes each change happen exactly once. This module adds the file
-system's part: it encodes operations and unusual names, turns refusals into exceptions, and waits for file servers when
-a chunk cannot be placed. The session also is a lease: the metadata server frees the puts and pins of a silent client.
+`zactor.replication.clients.client` finds the leader, and makes each change happen exactly once. This module adds the
+file system's part: it encodes operations and unusual names, turns refusals into exceptions, and waits for file servers
+when a chunk cannot be placed. The session also is a lease: the metadata server frees the puts and pins of a silent
+client.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import msgspec
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, decoder, encode
-from zactor.replication.client import Caller, RetryBudget, SessionClient, forget
+from zactor.replication.clients.client import Caller, RetryBudget, SessionClient, forget
 from zactor.replication.messages import Level
 
 from ..chunks import file_checksum

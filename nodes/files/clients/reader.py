@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple, Self
 
 from zactor.errors import Refused
-from zactor.replication.client import Caller
+from zactor.replication.clients.client import Caller
 
 from ..chunks import block_checksums, content_crc, seal_crc
 from ..messages import (

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from zactor.errors import Failure
-from zactor.replication.client import OutcomeUnknown
+from zactor.replication.clients.client import OutcomeUnknown
 
 from ..messages import AlreadyExists, NotEmpty, NotFound, ReadOnly
 from ..operations import SNAPSHOTS, Remove, TakeSnapshot

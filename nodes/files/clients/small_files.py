@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from zactor.replication.client import Caller, RetryBudget
+from zactor.replication.clients.client import Caller, RetryBudget
 
 from ..chunks import block_checksums, file_checksum, seal_crc
 from ..messages import SMALL_SIZE_MAX, LeaseExpired, NotFound, StoreSmall, chunk_id

@@ -12,7 +12,7 @@ from io import BytesIO
 from typing import TYPE_CHECKING, NamedTuple
 
 from zactor.errors import Failure
-from zactor.replication.client import OutcomeUnknown
+from zactor.replication.clients.client import OutcomeUnknown
 
 from ..messages import BadCommit, NotFound, OtherVersion, Replaced
 from ..operations import Guard, Settings, Span, SpliceFile, Stat

@@ -19,9 +19,9 @@ import msgspec
 
 from zactor.errors import AskTimeout, Failure
 from zactor.message import Message, Ref
-from zactor.replication.client import RETRIED, Caller, forget, is_there
-from zactor.replication.inflight import slowest_ns
-from zactor.replication.waiting import AnswerWaiter
+from zactor.replication.clients.client import RETRIED, Caller, forget, is_there
+from zactor.replication.clients.waiting import AnswerWaiter
+from zactor.replication.consensus.inflight import slowest_ns
 
 from ..messages import SMALL_SIZE_MAX, ReadChecksums
 

@@ -30,7 +30,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
 from zactor.errors import AskTimeout, Failure
-from zactor.replication.client import Caller, RetryBudget, forget
+from zactor.replication.clients.client import Caller, RetryBudget, forget
 
 from ..chunks import block_checksums, file_checksum
 from ..messages import FRAME_SIZE, NoRoom, chunk_id

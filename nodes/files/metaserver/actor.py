@@ -30,8 +30,8 @@ from zactor.actor import Down, LinkChanged, Need, NodeConfig, Up, link, on
 from zactor.context import Later
 from zactor.errors import Failure, Refused, UserError
 from zactor.message import UNDECODABLE, Message, Ref, Refs, encode
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.messages import Query, Unavailable
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.units import ByteSize, Duration, format_duration, format_size
 
 from ..messages import (

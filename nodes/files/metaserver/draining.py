@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from zactor.replication.resizing import ResizeVerdict
+from zactor.replication.members.resizing import ResizeVerdict
 from zactor.units import format_size
 
 from ..operations import Drain

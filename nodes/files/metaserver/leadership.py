@@ -22,8 +22,8 @@ import msgspec
 
 from zactor.errors import ActorStopped, ConnectionLost, Failure
 from zactor.message import Message, Ref, encode
+from zactor.replication.members.resizing import ResizeVerdict
 from zactor.replication.messages import NotLeader
-from zactor.replication.resizing import ResizeVerdict
 
 from ..clients.batches import BATCH_COUNT, in_batches
 from ..clients.transfers import Transfer, TransferWatch

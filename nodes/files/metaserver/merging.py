@@ -24,7 +24,7 @@ import msgspec
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, encode
-from zactor.replication.sessions import LEADER_SESSION
+from zactor.replication.requests.sessions import LEADER_SESSION
 
 from .. import operations as op
 from ..clients.transfers import Transfer, TransferWatch

@@ -16,8 +16,8 @@ from nodes.raft.storage import found_alone
 from zactor.context import Log
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, decoder
-from zactor.replication.sessions import Sessions
-from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
+from zactor.replication.log.snapshots import JOURNAL, SNAPSHOT, numbers, read_snapshot
+from zactor.replication.requests.sessions import Sessions
 from zactor.storage.disk import Disk
 from zactor.storage.journal import Journal
 

@@ -15,7 +15,7 @@ import msgspec
 
 from zactor.errors import Corrupt
 from zactor.message import UNDECODABLE, decoder, encode
-from zactor.replication.parts import decoded, in_parts
+from zactor.replication.log.parts import decoded, in_parts
 
 from ..operations import FileLock
 from .folder_snapshots import SnapshotCatalog

@@ -7,7 +7,7 @@ import enum
 import msgspec
 
 from zactor.errors import Refused
-from zactor.replication.logclock import DRAWN
+from zactor.replication.requests.logclock import DRAWN
 
 from ..messages import BLOCK_SIZE, CHUNK_SIZE_MAX, AlreadyExists
 from ..operations import AllowFormat, Configure, Format

@@ -12,7 +12,8 @@ of an ordered map. Files and links, the *leaves* of the tree, are stored as pack
 collector need not visit. Folders are few, and are ordinary objects.
 
 State snapshots. A state snapshot walks over the live entries while changes go on. Each change first *freezes* the old
-value: it sets the value aside for the walk (`zactor.replication.frozen`). So only the changes in that time cost memory.
+value: it sets the value aside for the walk (`zactor.replication.requests.frozen`). So only the changes in that time
+cost memory.
 
 Ids. An inode is a version, and a file has one *id* through all its versions. The id, the owner and the time of the last
 change are attributes of an inode, which the code calls `Facts`. They may be left out where they have their defaults:
@@ -39,8 +40,8 @@ from sortedcontainers import SortedDict
 
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
-from zactor.replication.frozen import Frozen
-from zactor.replication.parts import in_parts
+from zactor.replication.log.parts import in_parts
+from zactor.replication.requests.frozen import Frozen
 from zactor.system.checksum import crc32c
 
 from ..operations import Attributes, Special, Xattrs

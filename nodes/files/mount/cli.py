@@ -23,8 +23,8 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.errors import UserError
-from zactor.home.folders import Home
-from zactor.replication.client import GIVE_UP_S
+from zactor.live.home.folders import Home
+from zactor.replication.clients.client import GIVE_UP_S
 
 CACHE_S_MAX = 3_600
 
@@ -58,7 +58,7 @@ def mount(
     A written file is stored when it is closed or synced, and when a signal ends the mount. The exit code is 1 if the
     end of the mount has lost what a program had written.
     """
-    from zactor.home.keyfile import KeyHome
+    from zactor.live.home.keyfile import KeyHome
     from zactor.live.net.openfiles import raise_limit
     from zactor.live.process import calm_allocator
 
@@ -121,7 +121,7 @@ def mount(
 
 def local_folder(home: Home) -> Path:
     """Return the folder for the drafts and notes of all mounts of a topology, and make it. Raises `UserError`."""
-    from zactor.home.keyfile import KeyHome
+    from zactor.live.home.keyfile import KeyHome
 
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute()
     # A client with a key does not know the topology's folder, and its key file may be replaced or moved.

@@ -17,7 +17,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import NamedTuple
 
 from zactor.errors import Failure, Forbidden, OutcomeUnknown, ZactorError
-from zactor.replication.client import GIVE_UP_S, RETRIED
+from zactor.replication.clients.client import GIVE_UP_S, RETRIED
 
 from ..clients.client import FilesClient, IdClient
 from ..clients.metadata import OutcomeT

@@ -15,7 +15,7 @@ from zactor.errors import UserError
 from zactor.servers.http.access import AllowedOrigins
 from zactor.servers.http.access import WatchedFiles as WatchedFiles
 from zactor.servers.http.access import read_certificate as read_certificate
-from zactor.values.text import read_text
+from zactor.values.texts.text import read_text
 
 from .errors import S3Error
 

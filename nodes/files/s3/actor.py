@@ -10,7 +10,7 @@ from zactor.actor import Actor, LinkChanged, NodeConfig, link, on
 from zactor.message import Message, Refs
 from zactor.replication.messages import EndSession, OpenSession, Query, Renew, Submit
 from zactor.units import Duration
-from zactor.values.secret import Secret
+from zactor.values.secrets.secret import Secret
 
 from .settings import EXPIRE_AFTER_NS, LISTEN, S3Settings
 

@@ -16,8 +16,8 @@ from zactor.storage.atomic import is_no_file
 from zactor.system.files import file_in_memory
 from zactor.system.support import require_linux
 from zactor.units import format_size
-from zactor.values.secret import Secret
-from zactor.values.text import decode_text
+from zactor.values.secrets.secret import Secret
+from zactor.values.texts.text import decode_text
 
 from .settings import LISTEN, S3Settings
 
@@ -47,8 +47,8 @@ def s3(
 
     The files with keys and certificates are reloaded when they change. A pipe, or - for standard input, is read once.
     """
-    from zactor.live.listeners import borrowed
     from zactor.live.net.openfiles import raise_limit
+    from zactor.live.ports.listeners import borrowed
     from zactor.live.process import calm_allocator
 
     from ..clients.connect import AsyncFiles

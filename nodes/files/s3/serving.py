@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from zactor.message import Ref
-from zactor.plugins.libraries import require_libraries
 from zactor.servers import sidecar
 from zactor.servers.running import Ready, RunningServer, ServerReport
+from zactor.topology.plugins.libraries import require_libraries
 
 from ..clients.client import FilesClient
 from ..clients.connect import keep_renewing

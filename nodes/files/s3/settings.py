@@ -11,7 +11,7 @@ import msgspec
 from zactor.errors import UserError
 from zactor.servers.http.access import domain_of, domains_in, host_and_port, listed
 from zactor.units import is_loopback as is_loopback
-from zactor.values.secret import BLANK, Secret
+from zactor.values.secrets.secret import BLANK, Secret
 
 if TYPE_CHECKING:
     from .access import AccessKey, Origins

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from zactor.actor import NodeConfig, link
 from zactor.errors import UserError
 from zactor.message import Opaque, Refs
-from zactor.plugins import registry
-from zactor.plugins.libraries import require_libraries
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.libraries import require_libraries
 
 from ..actor import ServerActor
 from ..http.settings import WebSettings

@@ -14,8 +14,8 @@ from typing import Any
 
 from zactor.clients.aio import AsyncClient
 from zactor.errors import UserError
-from zactor.introspection.asgi_apps import apps_in
 from zactor.servers import sidecar
+from zactor.system.introspection.asgi_apps import apps_in
 
 from .failures import add_handlers, listen_to_django
 

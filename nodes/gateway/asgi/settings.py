@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple
 
 from zactor.errors import UserError
 from zactor.servers.http.access import listed
-from zactor.values.hints import signature_of
+from zactor.values.types.hints import signature_of
 
 LOOPBACK = "127.0.0.1,::1"
 

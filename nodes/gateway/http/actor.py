@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zactor.actor import NodeConfig
-from zactor.plugins.libraries import require_libraries
+from zactor.topology.plugins.libraries import require_libraries
 
 from ..actor import GatewayActor, Serve
 from .settings import WebSettings

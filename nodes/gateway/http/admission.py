@@ -16,7 +16,7 @@ from zactor.servers.http.tokens import hash_of_token, is_token
 from zactor.servers.sidecar import GatewayClient, Rights
 from zactor.system.own_users import Gate, OwnUsers, no_gate
 from zactor.units import is_loopback
-from zactor.values.text import text_of
+from zactor.values.texts.text import text_of
 
 from ..errors import GatewayError
 from .settings import WebSettings

@@ -14,10 +14,10 @@ import asyncio
 import contextlib
 import re
 
-from zactor.contracts.outputs import rendered
 from zactor.errors import Corrupt, Forbidden, Refused
+from zactor.kernel.contracts.outputs import rendered
 from zactor.servers.stateful_routes import FEED_ROUTES, ServedItem, ServedPage
-from zactor.values.plain import PLAIN
+from zactor.values.wire.plain import PLAIN
 
 from ..errors import invalid
 from ..exposure import FEED

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from zactor.contracts.schemas import Definitions
+from zactor.kernel.contracts.schemas import Definitions
 from zactor.message import KEY_SIZE_MAX
 from zactor.servers.sidecar import Rights
 from zactor.topics import PATTERN_LENGTH_MAX

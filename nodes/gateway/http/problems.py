@@ -9,8 +9,8 @@ import msgspec
 
 from zactor.message import format_id
 from zactor.servers.http.rules import FAULT_STATUS, HttpFault
-from zactor.values import words
-from zactor.values.text import join, readable
+from zactor.values.input import words
+from zactor.values.texts.text import join, readable
 
 from ..errors import GatewayError
 

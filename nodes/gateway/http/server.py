@@ -24,7 +24,7 @@ from zactor.servers.request_spans import begin_http, end_http
 from zactor.servers.running import Ready
 from zactor.servers.sidecar import NO_ANSWER, Rights, SubscriptionLosses
 from zactor.topics import PATTERN_LENGTH_MAX, foreign_wildcard
-from zactor.values.text import did_you_mean
+from zactor.values.texts.text import did_you_mean
 
 from ..catalog import MessageRoute
 from ..errors import GatewayError, invalid, stopped, unavailable

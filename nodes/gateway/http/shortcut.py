@@ -18,7 +18,7 @@ from zactor.servers import sidecar
 from zactor.servers.http.connection import HttpConnection
 from zactor.servers.http.rules import HeaderPairs
 from zactor.servers.sidecar import NO_ANSWER
-from zactor.tracing import w3c
+from zactor.telemetry import w3c
 from zactor.units import to_ns
 
 from ..bodies import bounded_json

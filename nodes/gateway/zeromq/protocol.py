@@ -11,7 +11,7 @@ import msgpack  # type: ignore[import-untyped]
 import msgspec
 
 from zactor.message import format_id
-from zactor.tracing import w3c
+from zactor.telemetry import w3c
 
 from ..bodies import malformed, unpacked
 from ..errors import GatewayError

@@ -24,7 +24,7 @@ from zactor.servers.router import BACKLOG_BYTES_MAX, RouterClient, RouterServer,
 from zactor.servers.running import Ready, finish_s
 from zactor.servers.sidecar import Rights
 from zactor.system.own_users import OwnUsers, no_gate
-from zactor.tracing.current import make_current
+from zactor.telemetry.current import make_current
 
 from ..bodies import malformed
 from ..catalog import MessageRoute

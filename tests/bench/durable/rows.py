@@ -19,8 +19,8 @@ from tests.bench.costs import cpu_s, temporary_disk
 from tests.bench.durable.tally import Add
 from tests.bench.harness import Bench, Figure, Peer, Row, Scale, figure_of, median_us
 from zactor import AsyncClient, launch
-from zactor.home.folders import Home
 from zactor.launchers.control import Nodes, ask_launcher
+from zactor.live.home.folders import Home
 
 KIND = f"{Path(__file__).with_name('tally.py')}:Tally"
 POSTGRES = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=shutil.which("postgres"))

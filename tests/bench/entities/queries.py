@@ -22,13 +22,13 @@ from tests.bench.costs import cpu_s
 from tests.bench.entities.actors import Add
 from tests.bench.harness import Peer, Row
 from zactor.cli.common import home_of_file
-from zactor.home.folders import Home
 from zactor.kernel.addresses import SLOTS, shard_of, slot_of
-from zactor.live.statenote import prepare_folder
+from zactor.live.home.folders import Home
+from zactor.live.state.statenote import prepare_folder
 from zactor.message import encode
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, SHAPES
 from zactor.stateful.entities import rows
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
 
 if TYPE_CHECKING:
     from tests.bench.entities.rows import Running

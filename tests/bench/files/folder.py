@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from zactor import context
-from zactor.live import disk
+from zactor.live.state import disk
 from zactor.world import Sync
 
 

@@ -22,8 +22,8 @@ from tests.bench.files.content import SMALL
 from tests.bench.files.folder import Folder
 from zactor.message import encode
 from zactor.replication.messages import Submit
-from zactor.replication.session_records import encode_change, encode_open, encode_own
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.session_records import encode_change, encode_open, encode_own
+from zactor.replication.requests.sessions import Sessions
 
 SERVERS = ("gone/0", "gone/1", "gone/2")
 FILES_IN_FOLDER = 1_000

@@ -25,7 +25,7 @@ from tests.bench.harness import Bench, Measure, Peer, Row, Scale, Unit
 from tests.bench.peers.filesystems import NAMESPACES, SYSTEMS, missing
 from tests.bench.running import launched
 from tests.bench.worker import Worker, module, worker
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 from zactor.live.world import Book
 
 HERE = Path(__file__).parent

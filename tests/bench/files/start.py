@@ -20,7 +20,7 @@ from tests.bench.harness import Row, figure_of
 from tests.bench.running import zactor
 from tests.bench.worker import module
 from zactor.clients.blocking import AsyncClient
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 from zactor.live.world import Book
 
 HERE = Path(__file__).parent

@@ -26,8 +26,8 @@ from tests.bench.gateway import feed_apps
 from tests.bench.gateway.increments import has_fastapi_with
 from tests.bench.harness import Figure, Peer, Row, median_us
 from tests.bench.peers import redis_server
-from zactor.live.listeners import listen
 from zactor.live.net.openfiles import raise_limit
+from zactor.live.ports.listeners import listen
 
 RUNS = 64
 PAUSE_S = 1 / 50

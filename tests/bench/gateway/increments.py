@@ -23,7 +23,7 @@ from tests.bench.durable.rows import POSTGRES, postgres
 from tests.bench.entities.rows import PATIENCE_S, Running
 from tests.bench.harness import Figure, Peer, Row
 from tests.bench.peers import redis_server
-from zactor.live.listeners import listen
+from zactor.live.ports.listeners import listen
 
 CONNECTIONS = 64
 KEYS = 1000

@@ -26,7 +26,7 @@ from tests.bench.gateway import bursts, feeds, gateway_apps, increments
 from tests.bench.gateway.gateway_apps import Greet, Tokens
 from tests.bench.harness import Bench, Peer, Row, Scale
 from zactor import AsyncClient, launch
-from zactor.live.listeners import listen
+from zactor.live.ports.listeners import listen
 
 CONNECTIONS, IN_FLIGHT, EVENTS_PER_S = 64, 128, 50
 HELLO = "Hello, world!"

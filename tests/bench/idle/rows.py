@@ -18,7 +18,7 @@ from tests.bench.harness import Bench, Peer, Row, Scale
 from tests.bench.running import ROOT
 from tests.support.older import RELEASES
 from tests.support.ports import free_port
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 
 BEFORE = "0.2.0"
 

@@ -16,9 +16,9 @@ from tests.bench.harness import Bench, Measure, Peer, Row, Scale, median_us
 from tests.bench.running import CASE_S, CROWD, launched
 from zactor import Message
 from zactor.clients.blocking import AsyncClient
-from zactor.debug.replay import Replay
-from zactor.plugins import registry
+from zactor.debug.replays.replay import Replay
 from zactor.recording.file import read
+from zactor.topology.plugins import registry
 
 HERE = Path(__file__).parent
 

@@ -22,9 +22,9 @@ from tests.bench.raft.load import CONNECTIONS, Load
 from tests.bench.raft.rows import CLIENTS, CONFIG, Side, beside_etcd, ours, start_etcd
 from tests.bench.running import launched
 from zactor.clients.blocking import AsyncClient
-from zactor.home.folders import Home
 from zactor.launchers import control
 from zactor.launchers.control import ask_launcher
+from zactor.live.home.folders import Home
 
 NAME = "paxos-kv"
 PAXOS = CONFIG.with_name("paxos-kv.yaml")

@@ -13,7 +13,7 @@ from pathlib import Path
 from nodes.kv import KvClient
 from tests.bench.running import ROOT
 from zactor import AsyncClient, Failure
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 
 CONFIGS = ("raft-kv", "paxos-kv", "paxos-roles")
 CLIENTS = 16
@@ -21,7 +21,7 @@ DEPLOYS = 5
 PAUSE_S = 0.005
 CALM_S = 1.0
 
-STORE = 'from zactor.plugins.registry import machine\n\nclass Store(machine("kv.store")):\n    EDITION = {}\n'
+STORE = 'from zactor.topology.plugins.registry import machine\n\nclass Store(machine("kv.store")):\n    EDITION = {}\n'
 
 
 def zactor(folder: Path, *words: str) -> None:

@@ -22,7 +22,7 @@ from nodes.kv import operations as kv
 from nodes.kv.store import Store
 from tests.bench.files import namespace
 from zactor.message import encode
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.sessions import Sessions
 from zactor.replication.statemachine import Entry, StateMachine
 
 ROUNDS = 5

@@ -28,9 +28,9 @@ from tests.bench.running import ROOT, launched
 from tests.bench.worker import module
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import Failure
-from zactor.home.folders import Home
 from zactor.launchers import control
 from zactor.launchers.control import ask_launcher
+from zactor.live.home.folders import Home
 from zactor.message import Message
 
 NAME = "raft-kv"

@@ -24,7 +24,7 @@ from tests.bench.raft.failover import failover_rows
 from tests.bench.raft.load import CONNECTIONS, Load, Measured, measured
 from tests.bench.running import ROOT, launched
 from tests.bench.worker import module
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 from zactor.live.world import Book
 
 NAME = "raft-kv"

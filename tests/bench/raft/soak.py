@@ -26,9 +26,9 @@ from typing import Any
 from tests.bench.raft.failover import STORE, ours
 from tests.bench.raft.load import Load
 from tests.bench.raft.rows import CLIENTS
-from zactor.home.folders import Home
 from zactor.launchers import control
 from zactor.launchers.control import ask_launcher
+from zactor.live.home.folders import Home
 
 PAUSE_S = 0.1
 GAPS_S = (0.2, 1.0)

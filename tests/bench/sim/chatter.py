@@ -13,10 +13,10 @@ import time
 from pathlib import Path
 
 from zactor import Actor, Message, Ref, on
-from zactor.sim import swarm
+from zactor.sim.faults import swarm
+from zactor.sim.faults.nemesis import Nemesis
 from zactor.sim.heap import SECOND_NS, Heap
 from zactor.sim.launcher import SimLauncher
-from zactor.sim.nemesis import Nemesis
 from zactor.sim.world import Knobs, Simulation
 from zactor.topology.read import read
 from zactor.topology.trials import FAULTS, Fault

@@ -30,10 +30,11 @@ from zactor.judges.history import Operation
 from zactor.judges.linearizability import LINEARIZABLE, STEPS_MAX, judge_order
 from zactor.judges.models import BUILT_IN
 from zactor.judges.transactions.isolation import judge_isolation
-from zactor.sim import runner, swarm
+from zactor.sim import runner
+from zactor.sim.faults import swarm
 from zactor.sim.heap import Heap
+from zactor.sim.results.shrink import shrink
 from zactor.sim.runner import SeedPlan, SeedResult
-from zactor.sim.shrink import shrink
 from zactor.topology.model import Topology
 from zactor.topology.trials import Fault
 

@@ -17,8 +17,8 @@ from tests.bench.starts import commands
 from tests.bench.starts.reloads import CASE, reload_rows
 from zactor.clients.blocking import AsyncClient
 from zactor.errors import Failure
-from zactor.home.folders import Home
 from zactor.launchers.control import Nodes, ask_launcher
+from zactor.live.home.folders import Home
 
 QUICKSTART = Path(__file__).parents[3] / "configs" / "quickstart.yaml"
 

@@ -16,10 +16,10 @@ from tests.bench.trace.players import Ball, IsOver
 from tests.support.ports import free_port
 from zactor.clients.blocking import AsyncClient
 from zactor.debug.request.listing import requests_in
-from zactor.debug.trace import Traces
+from zactor.debug.runs.trace import Traces
 from zactor.message import format_id
-from zactor.plugins import registry
 from zactor.recording.file import RING_SEGMENT_BYTES
+from zactor.topology.plugins import registry
 
 HERE = Path(__file__).parent
 

@@ -14,13 +14,13 @@ import pytest
 
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.commands import lifecycle
+from zactor.deploys.checks import code_check, new_code
+from zactor.deploys.checks.code_check import compare_layouts
+from zactor.deploys.checks.new_code import CodeSurvey, changed_paths, changed_processes
+from zactor.deploys.code.loaded_code import checksum_of
 from zactor.errors import Refused
 from zactor.kernel.formats.layouts import layout_of
-from zactor.plugins.loaded_code import checksum_of
 from zactor.topology.facts import KindInterface
-from zactor.upgrades import code_check, new_code
-from zactor.upgrades.code_check import compare_layouts
-from zactor.upgrades.new_code import CodeSurvey, changed_paths, changed_processes
 
 NO_HOME: Any = None
 PAIR = built(node("a"), node("b"))

@@ -8,8 +8,8 @@ import pytest
 
 from tests.launchers.virtual_runs import built, node
 from zactor import Actor, Ref, Refs
+from zactor.deploys.checks.new_code import check_fit
 from zactor.errors import UserError
-from zactor.upgrades.new_code import check_fit
 
 
 class Bare(Actor):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from zactor.deploys.checks.deploy_steps import UnknownMessage, steps_of, waves_of
+from zactor.deploys.rollout.changes import NodeChange
 from zactor.kernel.addresses import Sharding
-from zactor.launchers.changes import NodeChange
 from zactor.topology.facts import ANY_MESSAGE, KindInterface
 from zactor.topology.model import Instance, NodeSpec, Process, Topology
-from zactor.upgrades.deploy_steps import UnknownMessage, steps_of, waves_of
 
 
 def topology_of(links, rolling=()):

@@ -28,12 +28,12 @@ from tests.live.running import (
 from tests.live.running import zactor as command
 from zactor import Actor, ConnectionLost, Message, Node, Topology, on
 from zactor.cli.commands import topology as verbs
+from zactor.deploys.releases.running import LaunchRelease
 from zactor.errors import UserError
-from zactor.home.folders import AlreadyRunning, Home, NotRunning, Unreachable
 from zactor.launchers import control
-from zactor.launchers.releases.running import LaunchRelease
 from zactor.launchers.run import StartFailed
-from zactor.plugins import registry
+from zactor.live.home.folders import AlreadyRunning, Home, NotRunning, Unreachable
+from zactor.topology.plugins import registry
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]
 
@@ -56,7 +56,7 @@ PROGRAM = f"""\
 import asyncio, os, sys, time
 from pathlib import Path
 import zactor
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 actors = sys.modules[registry.find("{ACTORS}:Echo", Path("/")).__module__]
 """

@@ -14,8 +14,8 @@ import zactor
 from tests.live.running import eventually
 from tests.live.running import zactor as command
 from zactor.errors import ActorStopped, ConnectionLost, Failure, UserError
-from zactor.plugins import registry
 from zactor.testing import Simulated
+from zactor.topology.plugins import registry
 
 pytestmark = pytest.mark.extra
 

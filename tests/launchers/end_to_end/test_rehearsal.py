@@ -11,7 +11,7 @@ from tests.live.running import tried, zactor
 from tests.support.ports import free_port
 from zactor import Client
 from zactor.errors import UserError
-from zactor.home.folders import NotRunning
+from zactor.live.home.folders import NotRunning
 from zactor.live.rehearsal import free_address
 
 DESK = """\

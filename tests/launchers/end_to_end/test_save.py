@@ -22,7 +22,7 @@ from nodes.kv.client import KvClient
 from tests.live.running import Launched, eventually, eventually_in_loop, kind, tried, word, zactor
 from zactor.clients.blocking import AsyncClient, Client
 from zactor.launchers.control import IsThere, with_image
-from zactor.live.cow_snapshot import IMAGES, Image
+from zactor.live.state.cow_snapshot import IMAGES, Image
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 

@@ -14,7 +14,7 @@ from nodes.balancer.external import BEAT_S, BEATS_MISSED_MAX
 from nodes.balancer.invariants import RequestsAddUp
 from tests.nodes.balancer.test_envelopes import ANSWER, OLD, READY, WORKER, Outside
 from zactor import Actor, Message, on
-from zactor.contracts.inputs import accepted
+from zactor.kernel.contracts.inputs import accepted
 from zactor.testing import Stage
 
 

@@ -13,8 +13,8 @@ from msgspec.msgpack import decode, encode
 
 from nodes.balancer import Broker
 from zactor import Actor, Message, Ref, method, on
-from zactor.values.type_descriptions import describe_type
-from zactor.values.unordered import sorted_within, unordered_paths
+from zactor.values.types.type_descriptions import describe_type
+from zactor.values.wire.unordered import sorted_within, unordered_paths
 
 
 class Resize(Message[None], idempotent=True):

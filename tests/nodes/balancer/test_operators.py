@@ -15,7 +15,7 @@ from nodes.balancer.status import partial_drains
 from tests.nodes.balancer.test_core import World
 from zactor import Actor, Message, on
 from zactor.errors import ActorFailed, Refused, UserError
-from zactor.replication.resizing import LetGo, Welcome
+from zactor.replication.members.resizing import LetGo, Welcome
 from zactor.topology.costs import without_effect
 from zactor.topology.read import read
 

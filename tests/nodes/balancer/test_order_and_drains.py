@@ -9,7 +9,7 @@ from nodes.balancer.drains import FILE
 from nodes.balancer.messages import Drain
 from tests.nodes.balancer.test_operators import Who, pool, served, states
 from zactor import Actor, ActorFailed, Bulk, Message, Overloaded, Refused, on
-from zactor.replication.resizing import LetGo, Welcome
+from zactor.replication.members.resizing import LetGo, Welcome
 
 
 class Turn(Message[int]):

@@ -22,7 +22,7 @@ from zactor import (
     on,
 )
 from zactor.message import Stream
-from zactor.replication.resizing import LetGo, Welcome
+from zactor.replication.members.resizing import LetGo, Welcome
 
 pytestmark = pytest.mark.costly
 

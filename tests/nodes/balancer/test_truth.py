@@ -11,8 +11,8 @@ from nodes.balancer.actor import Broker
 from nodes.balancer.messages import Status, lost
 from tests.kernel.balance import assert_balanced
 from zactor import Actor, ActorFailed, Down, Later, Message, Overloaded, Refused, on
-from zactor.debug.dead_letters import Losses
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
+from zactor.debug.runs.dead_letters import Losses
 from zactor.kernel.formats.wire import ACCEPTANCE, JOB, PATIENT
 from zactor.kernel.queries.capacity import GetCapacity
 from zactor.recording.file import MemoryRecording

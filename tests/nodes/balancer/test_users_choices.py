@@ -11,10 +11,10 @@ from nodes.balancer.policies.checked import CheckedPolicy
 from nodes.balancer.policies.performance import Performance
 from tests.nodes.balancer.drawn import MS_NS, START_NS, Call, Drawn, Run
 from zactor import Message
-from zactor.contracts.inputs import accepted
+from zactor.kernel.contracts.inputs import accepted
 from zactor.message import Opaque
-from zactor.values.codec import encoded, packed
-from zactor.values.routing_keys import bare_key
+from zactor.values.wire.codec import encoded, packed
+from zactor.values.wire.routing_keys import bare_key
 
 
 class Thrifty(Performance):

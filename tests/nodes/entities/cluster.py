@@ -11,7 +11,7 @@ from zactor.actor import Actor, on
 from zactor.errors import Corrupt
 from zactor.kernel.addresses import Sharding, instances_of
 from zactor.message import Message, Ref
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome, decide
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, Welcome, decide
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.world import Knobs, Simulation
 from zactor.stateful.entities.store import NotCached, wake

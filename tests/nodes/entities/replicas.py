@@ -16,8 +16,8 @@ from zactor.context import Later
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.kernel.addresses import Sharding
 from zactor.message import Envelope, Message, Refs
-from zactor.replication.coretimer import CoreTimer
-from zactor.replication.roster import Roster
+from zactor.replication.consensus.coretimer import CoreTimer
+from zactor.replication.members.roster import Roster
 from zactor.stateful.entities.store import NotCached
 from zactor.testing.stage import Stage
 

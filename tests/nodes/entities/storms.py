@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from tests.nodes.entities.cluster import Cluster
-from zactor.replication.resizing import LetGo, Welcome
+from zactor.replication.members.resizing import LetGo, Welcome
 from zactor.sim.world import Knobs
 
 

@@ -25,7 +25,7 @@ from tests.nodes.entities.test_table import MACHINE, Copy
 from tests.nodes.raft.disks import StepDisk, run
 from zactor.errors import Corrupt, Failure, Refused
 from zactor.message import encode
-from zactor.replication.logfiles import TAKEN
+from zactor.replication.log.logfiles import TAKEN
 from zactor.stateful.entities.store import NotCached
 
 FILE = "snapshot.1"

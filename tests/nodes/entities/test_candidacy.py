@@ -18,7 +18,7 @@ from tests.nodes.entities import censuses
 from tests.nodes.entities.censuses import A, B, C, census_with, leading
 from tests.nodes.entities.test_recovery import VOTERS, census_of
 from tests.nodes.raft.group import entry
-from zactor.replication.doubts import TORN_PATIENCE_NS
+from zactor.replication.members.doubts import TORN_PATIENCE_NS
 from zactor.storage.length import EndDoubt
 
 

@@ -12,7 +12,7 @@ from nodes.entities.intake import CHUNK_NS, SnapshotIntake
 from nodes.entities.reports import number_of
 from nodes.entities.verdicts import REFUSAL_NS, RefusalPatience
 from tests.nodes.entities.censuses import REPAIR_NS, VOTERS, A, B, C, D, census_with, copy, leading, led, report
-from zactor.replication.resizing import ResizeVerdict
+from zactor.replication.members.resizing import ResizeVerdict
 
 
 @pytest.mark.parametrize(

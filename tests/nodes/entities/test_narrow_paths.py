@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.nodes.entities.cluster import Cluster
-from zactor.replication.laggards import OUTRUN
-from zactor.sim.nemesis import Nemesis
+from zactor.replication.consensus.laggards import OUTRUN
+from zactor.sim.faults.nemesis import Nemesis
 from zactor.topology.trials import Fault
 
 pytestmark = pytest.mark.costly

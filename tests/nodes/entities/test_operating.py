@@ -8,7 +8,7 @@ from msgspec.structs import astuple, replace
 from nodes.entities import placement, placement_file, reviews
 from nodes.entities.reports import GoOnAlone
 from tests.nodes.entities.cluster import Cluster, settled
-from zactor.replication.resizing import LetGo, MayGo, StepAside, Welcome
+from zactor.replication.members.resizing import LetGo, MayGo, StepAside, Welcome
 from zactor.stateful.entities.copies import DescribeShards, DrainProcesses, RecoverShards
 
 pytestmark = pytest.mark.costly

@@ -9,7 +9,7 @@ import pytest
 from nodes.entities.layout import layout
 from tests.nodes.entities.cluster import Cluster, settled
 from tests.nodes.entities.storms import storm
-from zactor.replication.resizing import LetGo, MayGo, StepAside, Welcome
+from zactor.replication.members.resizing import LetGo, MayGo, StepAside, Welcome
 from zactor.sim.world import Knobs
 from zactor.stateful.entities.copies import DescribeShards, RecoverShards
 

@@ -12,7 +12,7 @@ from nodes.entities.residue import CopyResidue
 from nodes.entities.table import RowTable
 from tests.nodes.entities.test_copy_folder import FolderDisk
 from tests.nodes.raft.disks import run
-from zactor.replication.logfiles import TAKEN
+from zactor.replication.log.logfiles import TAKEN
 from zactor.stateful.entities.store import MERGE_REQUESTS, Residue
 from zactor.stateful.erasing.messages import CheckPurge, PurgeProgress, PurgeRecordings
 

@@ -14,7 +14,7 @@ from nodes.raft.core import RaftSettings
 from nodes.raft.messages import TakeSnapshotNow
 from tests.nodes.entities.replicas import Keep, KeepMany, Replicas, Scan
 from zactor.errors import Corrupt, Refused
-from zactor.replication.snapshot_transfer import CHUNK_S
+from zactor.replication.log.snapshot_transfer import CHUNK_S
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly

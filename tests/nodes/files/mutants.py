@@ -20,8 +20,10 @@ INODES, SERVERS, PLACEMENT = (f"nodes/files/metaserver/{stem}.py" for stem in ("
 SPLICING = "nodes/files/metaserver/splicing.py"
 MERGING, STORED = (f"nodes/files/metaserver/{stem}.py" for stem in ("merging", "snapshots"))
 UPLOAD, SMALL = (f"nodes/files/clients/{stem}.py" for stem in ("upload", "small_files"))
-SESSIONS, REPLICA, CLIENT = (f"zactor/replication/{stem}.py" for stem in ("sessions", "replica", "client"))
-READS, SERVICE = (f"zactor/replication/{stem}.py" for stem in ("reads", "service"))
+SESSIONS, REPLICA, CLIENT = (
+    f"zactor/replication/{stem}.py" for stem in ("requests/sessions", "requests/replica", "clients/client")
+)
+READS, SERVICE = (f"zactor/replication/{stem}.py" for stem in ("requests/reads", "requests/service"))
 JOURNAL = "zactor/storage/journal.py"
 
 LEFT_BEHIND = Mutant(

@@ -39,8 +39,8 @@ from tests.replication.callers import AskSoon
 from zactor.errors import ConnectionLost, Corrupt, Failure, Refused
 from zactor.message import Message, Ref, encode
 from zactor.replication.messages import EndSession, OpenSession, Query, Renew, SessionExpired, Submit
-from zactor.replication.session_records import encode_change, encode_end, encode_open, encode_own
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.session_records import encode_change, encode_end, encode_open, encode_own
+from zactor.replication.requests.sessions import Sessions
 
 LATENCY_NS = 1_000_000
 

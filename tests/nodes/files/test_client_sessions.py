@@ -21,7 +21,7 @@ from tests.nodes.files.timed import TimedCluster, changes_in, timed
 from tests.replication.callers import AskSoon
 from zactor.clients import blocking
 from zactor.errors import Failure, Refused, UserError
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 from zactor.message import Ref
 from zactor.replication.messages import EndSession, Query, Renew, Submit
 from zactor.topology.model import Instance

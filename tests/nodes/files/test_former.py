@@ -16,10 +16,10 @@ from nodes.raft.storage import RaftDiskState, RaftStorage
 from tests.nodes.raft.disks import Crash, StepDisk, run
 from zactor.errors import Corrupt, DiskFull
 from zactor.message import encode
+from zactor.replication.log.snapshots import write_snapshot
 from zactor.replication.messages import Submit
-from zactor.replication.session_records import encode_change, encode_open, encode_own
-from zactor.replication.sessions import Sessions
-from zactor.replication.snapshots import write_snapshot
+from zactor.replication.requests.session_records import encode_change, encode_open, encode_own
+from zactor.replication.requests.sessions import Sessions
 from zactor.storage.journal import Journal
 
 pytestmark = pytest.mark.costly

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.running import Launched, eventually, private_runtime, tried, zactor
-from zactor.live.statenote import inherit, prepare_folder
+from zactor.live.state.statenote import inherit, prepare_folder
 
 pytestmark = pytest.mark.live
 

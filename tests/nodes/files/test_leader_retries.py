@@ -22,8 +22,8 @@ from tests.nodes.files.scripted_servers import (
     hold_back,
 )
 from zactor.errors import Refused
+from zactor.replication.members.resizing import MayGo
 from zactor.replication.messages import Query, Unavailable
-from zactor.replication.resizing import MayGo
 
 pytestmark = pytest.mark.costly
 

@@ -21,8 +21,8 @@ from tests.nodes.files.scripted_servers import (
     group,  # noqa: F401 - a fixture
 )
 from zactor.message import encode
+from zactor.replication.members.resizing import MayGo, Welcome
 from zactor.replication.messages import NotLeader, Query
-from zactor.replication.resizing import MayGo, Welcome
 
 pytestmark = pytest.mark.costly
 

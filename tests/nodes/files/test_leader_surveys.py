@@ -20,8 +20,8 @@ from tests.nodes.files.scripted_servers import (
 )
 from zactor.errors import Refused
 from zactor.message import encode
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.messages import Query
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 
 pytestmark = pytest.mark.costly
 

@@ -10,8 +10,8 @@ from nodes.files.metaserver.leadership import FIRST_SURVEY_S
 from tests.nodes.files.conftest import DoPut, System
 from tests.nodes.files.machine import Machine
 from zactor.message import encode
+from zactor.replication.members.resizing import LetGo, MayGo
 from zactor.replication.messages import Query, Unavailable
-from zactor.replication.resizing import LetGo, MayGo
 
 
 def restarted_with_silent(*silent: str) -> System:

@@ -25,8 +25,8 @@ from zactor.errors import UserError
 from zactor.kernel.queries.inspection import early_warnings
 from zactor.kernel.queries.inspection import status as own_status
 from zactor.message import encode
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.messages import Unavailable
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.replication.statemachine import Entry
 from zactor.storage.setbacks import Setback, marking
 from zactor.topology.costs import without_effect

@@ -29,7 +29,7 @@ from nodes.files.metaserver import folder_snapshots
 from nodes.files.metaserver.upgrading import ASK_SHARING
 from tests.nodes.files.mount.mounts import Mounts, SharingCluster, with_mounts
 from zactor.message import Ref, encode
-from zactor.replication.client import GIVE_UP_S
+from zactor.replication.clients.client import GIVE_UP_S
 from zactor.replication.messages import Query, Submit, Unavailable
 
 LINES = [b"one ", b"two ", b"three ", b"four ", b"five"]

@@ -20,7 +20,7 @@ from tests.nodes.files.differential import MemoryFiles
 from tests.nodes.files.test_judged_ids import PUT, verdict_on
 from zactor.judges.workload import ANSWERED, BAD_ANSWER, FINISHED, Workload
 from zactor.message import Refs
-from zactor.replication import client as session_client
+from zactor.replication.clients import client as session_client
 
 LIES: dict[str, Callable[[bytes], bytes]] = {
     "none": lambda content: content,

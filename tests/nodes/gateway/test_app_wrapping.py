@@ -24,7 +24,7 @@ from nodes.gateway.http.settings import WebSettings
 from tests.live.running import PATIENCE_S
 from zactor import ActorFailed, Overloaded, Refused
 from zactor.errors import UserError
-from zactor.live.listeners import borrowed
+from zactor.live.ports.listeners import borrowed
 from zactor.servers import sidecar
 from zactor.servers.running import RunningServer
 

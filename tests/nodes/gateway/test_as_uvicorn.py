@@ -21,7 +21,7 @@ from websockets.sync.client import connect
 from tests.live.running import PATIENCE_S, eventually
 from tests.nodes.gateway.serving import HERE, raw, served
 from tests.support.groups import installed_group
-from zactor.live.listeners import listen
+from zactor.live.ports.listeners import listen
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]
 

@@ -19,10 +19,10 @@ from nodes.gateway.service import GatewayService
 from tests.launchers.virtual_runs import virtual
 from tests.nodes.gateway.test_former_names import handling
 from zactor import Actor, Message, on
-from zactor.contracts.describe import contract_of
-from zactor.contracts.model import Acceptance, GetContract, NodeContract, WireValue
 from zactor.errors import ActorStopped
 from zactor.kernel.connections.rights import Rights
+from zactor.kernel.contracts.describe import contract_of
+from zactor.kernel.contracts.model import Acceptance, GetContract, NodeContract, WireValue
 from zactor.servers.running import ServerReport
 
 SHOP = handling(Add="shop.Add")

@@ -20,12 +20,12 @@ from nodes.gateway.mirror import mirror_of
 from nodes.gateway.zeromq import protocol
 from tests.nodes.gateway.serving import gateway
 from zactor import Message, UserError
-from zactor.contracts.inputs import WrongField, accepted
-from zactor.contracts.outputs import rendered
-from zactor.contracts.schemas import Definitions, schema_of
+from zactor.kernel.contracts.inputs import WrongField, accepted
+from zactor.kernel.contracts.outputs import rendered
+from zactor.kernel.contracts.schemas import Definitions, schema_of
 from zactor.message import decoder
 from zactor.topology.read import load
-from zactor.values.codec import encoded
+from zactor.values.wire.codec import encoded
 
 
 class Turn(msgspec.Struct, rename="camel"):

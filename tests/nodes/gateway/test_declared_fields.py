@@ -24,18 +24,18 @@ from nodes.gateway.errors import GatewayError
 from nodes.gateway.mirror import mirror_of
 from nodes.gateway.service import GatewayService, plain_here
 from zactor import Actor, Message, on
-from zactor.contracts.describe import _contract, contract_of
-from zactor.contracts.inputs import WrongField, accepted
-from zactor.contracts.outputs import rendered
+from zactor.kernel.contracts.describe import _contract, contract_of
+from zactor.kernel.contracts.inputs import WrongField, accepted
+from zactor.kernel.contracts.outputs import rendered
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.queries.descriptions import FieldArgument, built
 from zactor.message import Opaque
 from zactor.recording.values import extension, freeze, thaw
 from zactor.servers import sidecar
-from zactor.values import stored
-from zactor.values.codec import decoder, encoded, packed, read
-from zactor.values.converting import Converter, WrongValueError
-from zactor.values.copying import copied
+from zactor.values.input.converting import Converter, WrongValueError
+from zactor.values.storing import stored
+from zactor.values.wire.codec import decoder, encoded, packed, read
+from zactor.values.wire.copying import copied
 
 T = TypeVar("T")
 

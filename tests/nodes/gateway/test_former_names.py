@@ -14,8 +14,8 @@ from nodes.gateway.http.openapi import document
 from nodes.gateway.service import GatewayService
 from zactor import Message
 from zactor.actor import Actor, on
-from zactor.contracts.describe import contract_of
-from zactor.contracts.model import NodeContract
+from zactor.kernel.contracts.describe import contract_of
+from zactor.kernel.contracts.model import NodeContract
 
 
 class Add(Message[int]):

@@ -18,10 +18,10 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Fie
 from pydantic.alias_generators import to_camel
 
 from zactor import Actor, Message, UserError, on
-from zactor.contracts.describe import contract_of
-from zactor.contracts.inputs import WrongField, accepted
-from zactor.contracts.outputs import rendered
-from zactor.contracts.schemas import schema_of
+from zactor.kernel.contracts.describe import contract_of
+from zactor.kernel.contracts.inputs import WrongField, accepted
+from zactor.kernel.contracts.outputs import rendered
+from zactor.kernel.contracts.schemas import schema_of
 from zactor.kernel.formats.layouts import layout_of
 from zactor.kernel.queries.descriptions import FieldArgument, built
 

@@ -12,8 +12,8 @@ from nodes.gateway.errors import GatewayError
 from nodes.gateway.exposure import Exposure
 from nodes.gateway.http.admission import WebAdmission
 from nodes.gateway.http.settings import WebSettings
-from zactor.home import client_keys
 from zactor.kernel.connections.rights import Rights
+from zactor.live.home import client_keys
 from zactor.servers.http.tokens import hash_of_token
 
 OPEN = "192.0.2.1:443"

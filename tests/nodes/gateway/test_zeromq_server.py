@@ -19,7 +19,7 @@ from zactor.errors import Refused
 from zactor.kernel.connections.rights import Rights
 from zactor.servers.http.tokens import hash_of_token
 from zactor.servers.replies import RouterClient
-from zactor.tracing.current import caller_trace, make_current
+from zactor.telemetry.current import caller_trace, make_current
 
 
 class Router:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Message, Refused, on
-from zactor.tracing.current import caller_trace
+from zactor.telemetry.current import caller_trace
 
 
 class Which(Message[str]):

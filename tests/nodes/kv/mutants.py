@@ -10,7 +10,8 @@ CORE, LEADER, ELECTION, LOG, MEMBERS, STORAGE, SNAPSHOTS, PROGRESS, ACTOR = (
     for stem in ("core", "leader", "election", "log", "members", "storage", "snapshots", "progress", "actor")
 )
 SESSIONS, CLIENT, READS, SAVING, SERVICE, MEMBER = (
-    f"zactor/replication/{stem}.py" for stem in ("sessions", "client", "reads", "saving", "service", "member")
+    f"zactor/replication/{stem}.py"
+    for stem in ("requests/sessions", "clients/client", "requests/reads", "log/saving", "requests/service", "member")
 )
 ACTIONS = RAFT + "actions.py"
 JOURNAL = "zactor/storage/journal.py"
@@ -350,7 +351,7 @@ MUTANTS = (
     Mutant("a client forgets what it saw in reads", KV_CLIENT, "self._session._seen = answer.revision", "pass"),
     Mutant(
         "what had no room on the leader's disk is said to be refused",
-        "zactor/replication/diskspace.py",
+        "zactor/replication/log/diskspace.py",
         "        is_still_full = member.saving.on_full(error)\n",
         "        is_still_full = member.saving.on_full(error)\n"
         "        service = member._member_parts.log_service\n"
@@ -699,7 +700,7 @@ SLIPS = (
 USERS_BUGS = (
     Mutant(
         "each snapshot counts as frozen, and is read while the state changes",
-        "zactor/replication/machine_guard.py",
+        "zactor/replication/guards/machine_guard.py",
         'return getattr(method, "is_frozen_snapshot", False) and not inspect.isgeneratorfunction(method)',
         "return True",
     ),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from tests.support.mutants import Mutant
 
-BOOTSTRAP, REGROUPING = (f"zactor/replication/{stem}.py" for stem in ("bootstrap", "regrouping"))
+BOOTSTRAP, REGROUPING = (f"zactor/replication/{stem}.py" for stem in ("members/bootstrap", "members/regrouping"))
 
 SHARED = (
     Mutant(
@@ -25,7 +25,7 @@ SHARED = (
     ),
     Mutant(
         "replicas: a running peer links only first members",
-        "zactor/replication/roster.py",
+        "zactor/replication/members/roster.py",
         "for other in others}",
         "for other in others if not member.has_group or other.name in self._identity_file.known.genesis}",
     ),
@@ -43,7 +43,7 @@ SHARED = (
     ),
     Mutant(
         "restore: watchers are not told",
-        "zactor/replication/session_records.py",
+        "zactor/replication/requests/session_records.py",
         "Skipped(count, is_rewind=True, floor=floor)",
         "Skipped(count, floor=floor)",
     ),

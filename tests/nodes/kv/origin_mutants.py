@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.mutants import Mutant
 
 CLIENT, MEMBER, READS, SESSIONS = (
-    f"zactor/replication/{stem}.py" for stem in ("client", "member", "reads", "sessions")
+    f"zactor/replication/{stem}.py" for stem in ("clients/client", "member", "requests/reads", "requests/sessions")
 )
 STORE, WATCHER, WATCHES = (f"nodes/kv/{stem}.py" for stem in ("store", "watcher", "watches"))
 

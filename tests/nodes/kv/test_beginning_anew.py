@@ -10,9 +10,9 @@ from nodes.kv import Election, KvClient, Lock
 from nodes.kv import operations as op
 from nodes.kv.locks import observe
 from tests.nodes.kv.cluster import KINDS, Town
-from zactor.replication import bootstrap, identity, identity_file
+from zactor.replication.members import bootstrap, identity, identity_file
+from zactor.replication.members.origin import FORMER_TOKEN_MAX, ORIGIN_MAX, ORIGIN_MIN, origin_of
 from zactor.replication.messages import OpenSession, SessionExpired, Submit
-from zactor.replication.origin import FORMER_TOKEN_MAX, ORIGIN_MAX, ORIGIN_MIN, origin_of
 from zactor.testing.faults import Simulated
 
 pytestmark = pytest.mark.costly

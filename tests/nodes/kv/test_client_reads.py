@@ -14,7 +14,7 @@ from tests.nodes.kv.machine import Machine, S
 from tests.nodes.kv.terminal import Terminal
 from tests.nodes.kv.test_copies import Answer, DirectCaller
 from tests.nodes.raft.disks import run
-from zactor.home import discovery
+from zactor.live.home import discovery
 from zactor.replication.messages import OtherGroup, Query, Unavailable, Watch
 from zactor.testing.stage import Stage
 

@@ -15,9 +15,9 @@ from tests.nodes.kv.machine import Machine, S
 from tests.nodes.raft.disks import run
 from zactor.errors import UserError
 from zactor.message import Ref, encode
-from zactor.replication.lineage import FLOOR_MAX
-from zactor.replication.logclock import DRAWN
+from zactor.replication.members.lineage import FLOOR_MAX
 from zactor.replication.messages import OpenSession, Query, Submit
+from zactor.replication.requests.logclock import DRAWN
 
 
 class Answer:

@@ -20,8 +20,8 @@ from zactor.judges.history import History
 from zactor.judges.judge import judge_named, model_named
 from zactor.message import Message, Ref
 from zactor.replication.messages import EndSession, OpenSession, Query, Submit, Watch
-from zactor.replication.session_records import encode_change, encode_end, encode_open
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.session_records import encode_change, encode_end, encode_open
+from zactor.replication.requests.sessions import Sessions
 from zactor.version import VERSION
 
 TICK_NS = 1_000_000

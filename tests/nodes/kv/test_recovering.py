@@ -14,8 +14,8 @@ from tests.nodes.kv.machine import Machine, denied, restored
 from zactor.errors import Failure
 from zactor.message import encode
 from zactor.replication.messages import Recover
-from zactor.replication.session_records import SKIPPED, encode_recovery
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.session_records import SKIPPED, encode_recovery
+from zactor.replication.requests.sessions import Sessions
 from zactor.testing.faults import Simulated
 
 FIRST = 10**15

@@ -16,8 +16,8 @@ from nodes.raft.storage import RaftDiskState
 from tests.nodes.kv.cluster import KINDS, Town, User
 from tests.nodes.kv.test_recovering import recover
 from zactor.errors import Failure
-from zactor.replication.identity import AcknowledgedEntries, SavedEnd
-from zactor.replication.restoring import last_committed
+from zactor.replication.log.restoring import last_committed
+from zactor.replication.members.identity import AcknowledgedEntries, SavedEnd
 from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking
 from zactor.testing.faults import Simulated

@@ -16,7 +16,7 @@ from zactor.actor import Actor, on
 from zactor.errors import Failure
 from zactor.judges.history import History
 from zactor.message import Message, Refs
-from zactor.replication.resizing import LetGo
+from zactor.replication.members.resizing import LetGo
 from zactor.sim.heap import WALL_NS
 from zactor.storage.setbacks import Setback, marking
 from zactor.testing.faults import Simulated

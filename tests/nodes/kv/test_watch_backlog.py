@@ -12,7 +12,7 @@ from nodes.kv import backlog, watches
 from nodes.kv import operations as op
 from tests.nodes.kv.machine import Machine
 from tests.nodes.kv.small_store import together, watched
-from zactor.replication.session_records import SKIPPED
+from zactor.replication.requests.session_records import SKIPPED
 
 
 @pytest.fixture(params=[("CHANGES_MAX", 16), ("CHANGES_SIZE_MAX", 16 * (backlog.CHANGE_SIZE + 4))], ids=str)

@@ -25,8 +25,8 @@ from nodes.paxos.messages import (
 from zactor import Actor, on
 from zactor.errors import Refused
 from zactor.message import Message, Ref
-from zactor.replication.identity import PeerIdentity, new_identity
-from zactor.replication.saving import Full
+from zactor.replication.log.saving import Full
+from zactor.replication.members.identity import PeerIdentity, new_identity
 from zactor.testing.stage import Stage
 
 MEMBER = "kv/0"

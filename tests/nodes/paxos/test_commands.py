@@ -114,7 +114,9 @@ def test_a_repair_and_a_recovery_succeed_only_when_they_are_confirmed(paxos, sim
 
 @pytest.mark.parametrize("peers", [(), ("kv/1", "kv/2")])
 def test_the_log_is_listed_for_the_peers_that_are_named(monkeypatch: pytest.MonkeyPatch, peers: tuple) -> None:
-    monkeypatch.setattr("zactor.cli.log_listing.list_log", lambda _algorithm, query: print(*query[0], *query[1:3]))
+    monkeypatch.setattr(
+        "zactor.cli.output.log_listing.list_log", lambda _algorithm, query: print(*query[0], *query[1:3])
+    )
 
     assert CliRunner().invoke(app, ["log", *peers, "--from", "3"]).stdout.split() == [*peers, "3", "20"]
 

@@ -24,7 +24,7 @@ from nodes.paxos.messages import (
 )
 from nodes.paxos.quorums import flexible
 from nodes.paxos.slots import Slots
-from zactor.replication.inflight import slowest_ns
+from zactor.replication.consensus.inflight import slowest_ns
 
 NAMES = ("p0", "p1", "p2", "p3", "p4")
 LOW, MIDDLE, HIGH = Ballot(1, "p1"), Ballot(2, "p1"), Ballot(3, "p1")

@@ -28,8 +28,8 @@ from nodes.paxos.slots import Slots
 from tests.nodes.paxos.test_acceptor import HIGHER, NEW, OLD, TIMEOUT_NS, accept, beat
 from tests.nodes.paxos.test_counting import HIGH, LOW, NAMES, NOW_NS, hear, promise_of, stand, sync
 from tests.nodes.paxos.test_leader import HEARTBEAT_NS, elected
-from zactor.replication.batches import BULK_SIZE
-from zactor.replication.inflight import slowest_ns
+from zactor.replication.consensus.inflight import slowest_ns
+from zactor.replication.requests.batches import BULK_SIZE
 
 LONGEST_NS = 2 * TIMEOUT_NS - 1
 """The longest wait of a proposer that knows no leader."""

@@ -21,8 +21,8 @@ from nodes.paxos.messages import (
 from nodes.paxos.quorums import flexible
 from tests.nodes.paxos.test_acceptor import HIGHER, NEW, TIMEOUT_NS
 from tests.nodes.paxos.test_counting import NAMES, hear, peer, promise_of, proposed, reply_of, stand, sync
-from zactor.replication.batches import BULK_SIZE
-from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_MAX, slowest_ns
+from zactor.replication.consensus.inflight import FIRST_SIZE, INFLIGHT_MAX, slowest_ns
+from zactor.replication.requests.batches import BULK_SIZE
 
 HEARTBEAT_NS = PaxosSettings().heartbeat_ns
 

@@ -12,7 +12,7 @@ from nodes.paxos.lesson.messages import Propose, WhatChosen
 from tests.live.running import PATIENCE_S, private_runtime
 from tests.nodes.paxos.mutants import MUTANTS
 from tests.support.trials import result_of, verdict_of
-from zactor.cli.sim_log import StoryPrinter
+from zactor.cli.output.sim_log import StoryPrinter
 from zactor.judges.history import History
 from zactor.sim import runner
 from zactor.testing.faults import Simulated

@@ -11,9 +11,9 @@ from tests.nodes.paxos.lone_member import PATIENT, no_ops, tell
 from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
 from tests.nodes.paxos.test_counting import HIGH, LOW
 from zactor.message import encode
-from zactor.replication.batches import BULK_SIZE
-from zactor.replication.log_pages import ReadLog
-from zactor.replication.saving import Full
+from zactor.replication.log.log_pages import ReadLog
+from zactor.replication.log.saving import Full
+from zactor.replication.requests.batches import BULK_SIZE
 from zactor.testing.stage import Stage
 
 

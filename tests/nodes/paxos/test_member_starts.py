@@ -10,7 +10,7 @@ from nodes.paxos.messages import Heartbeat, Hello, PrepareSlots, Reconfigure, St
 from tests.nodes.paxos.lone_member import PATIENT, tell
 from tests.nodes.paxos.scripted import MEMBER, ScriptedPeer, among_scripted, leading
 from zactor.actor import LinkChanged
-from zactor.replication.identity import PeerIdentity
+from zactor.replication.members.identity import PeerIdentity
 from zactor.replication.messages import OpenSession, Recover
 from zactor.sim.world import Knobs
 from zactor.testing.faults import Simulated

@@ -12,9 +12,9 @@ from nodes.paxos.workload import LEAST, PaxosOperator
 from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
 from tests.nodes.paxos.test_regrouping import choose, welcome
 from zactor.errors import Refused
-from zactor.replication.identity import PeerIdentity, new_identity
+from zactor.replication.log.saving import Full
+from zactor.replication.members.identity import PeerIdentity, new_identity
 from zactor.replication.messages import NotLeader, Unavailable
-from zactor.replication.saving import Full
 from zactor.testing.stage import Stage
 
 pytestmark = pytest.mark.costly

@@ -12,7 +12,7 @@ from nodes.paxos.quorums import flexible
 from nodes.paxos.regrouping import BEHIND_MAX
 from tests.nodes.paxos.scripted import BEAT_S, MEMBER, among_scripted, leading
 from zactor.actor import LinkChanged
-from zactor.replication.resizing import LetGo, MayGo, ResizeVerdict, Welcome
+from zactor.replication.members.resizing import LetGo, MayGo, ResizeVerdict, Welcome
 from zactor.testing.stage import Stage
 
 YES = ResizeVerdict("yes")

@@ -12,8 +12,8 @@ from tests.nodes.paxos.test_acceptor import NEW, TIMEOUT_NS
 from tests.nodes.paxos.test_counting import HIGH, LOW, NAMES, hear, promise_of, proposed, stand, sync
 from tests.nodes.paxos.test_elections import member, noted
 from tests.nodes.paxos.test_leader import HEARTBEAT_NS, accepts, beat, begin_read, elected, first_slots_sent, replies
-from zactor.replication.batches import BULK_SIZE
-from zactor.replication.inflight import FIRST_SIZE, slowest_ns
+from zactor.replication.consensus.inflight import FIRST_SIZE, slowest_ns
+from zactor.replication.requests.batches import BULK_SIZE
 
 
 def leader_with(slots: Slots | None = None) -> MultiPaxos:

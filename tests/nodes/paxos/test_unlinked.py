@@ -8,8 +8,8 @@ import pytest
 
 from tests.live.running import eventually, private_runtime, tried, zactor
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.launchers.control import Apply, ask_launcher
+from zactor.live.home.folders import Home
 from zactor.topology.read import load
 
 pytestmark = pytest.mark.costly

@@ -17,11 +17,11 @@ import zactor
 from nodes.pubsub.frames import frames_of, message_of
 from tests.live.running import private_runtime
 from zactor.cli.main import run
-from zactor.contracts.inputs import accepted
+from zactor.kernel.contracts.inputs import accepted
 from zactor.kernel.formats.layouts import layout_of
 from zactor.message import Message, Opaque, encode
 from zactor.testing import Simulated
-from zactor.values.codec import packed
+from zactor.values.wire.codec import packed
 
 READING = f"{Path(__file__).parents[3]}/configs/pipeline.py:Reading"
 

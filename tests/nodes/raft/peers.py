@@ -12,7 +12,7 @@ from zactor.actor import Actor, on
 from zactor.errors import Failure, Refused
 from zactor.kernel.actors.topology_stamp import TopologyStamp
 from zactor.message import Message, Ref, Refs, decoder
-from zactor.replication.client import SessionClient
+from zactor.replication.clients.client import SessionClient
 from zactor.replication.messages import Level
 from zactor.testing.faults import Simulated
 from zactor.testing.probe import Answer

@@ -34,12 +34,12 @@ from zactor.actor import Actor, on
 from zactor.context import Later
 from zactor.errors import Failure, Refused
 from zactor.message import Envelope, Message, Ref
-from zactor.replication.identity import PeerIdentity, PeerMemory
-from zactor.replication.identity_file import write_down
-from zactor.replication.lineage import HasJumped
+from zactor.replication.log.saving import Full
+from zactor.replication.members.identity import PeerIdentity, PeerMemory
+from zactor.replication.members.identity_file import write_down
+from zactor.replication.members.lineage import HasJumped
 from zactor.replication.messages import OpenSession, Submit
-from zactor.replication.saving import Full
-from zactor.replication.service import Service
+from zactor.replication.requests.service import Service
 from zactor.testing.stage import Stage
 
 M = TypeVar("M")

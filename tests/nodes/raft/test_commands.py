@@ -18,7 +18,7 @@ from nodes.raft.transfers import CANNOT_LEAD
 from tests.nodes.raft.disks import Done, run
 from zactor.errors import ActorStopped, Failure, Refused, UserError
 from zactor.message import Message, Ref
-from zactor.replication.admin import AWAY_S
+from zactor.replication.clients.admin import AWAY_S
 from zactor.replication.messages import Survived, Unavailable
 from zactor.topology.model import READ_LOG, Instance, NodeSpec
 
@@ -221,7 +221,7 @@ def test_a_change_of_members_waits_for_its_turn_and_for_nothing_else(client, cal
 @pytest.mark.parametrize(("peers", "listed"), [(None, []), ([A, C], [A, C])])
 def test_the_log_is_listed_for_the_named_peers(call, monkeypatch, peers, listed):
     queries = []
-    monkeypatch.setattr("zactor.cli.log_listing.list_log", lambda _raft, query: queries.append(query) or 3)
+    monkeypatch.setattr("zactor.cli.output.log_listing.list_log", lambda _raft, query: queries.append(query) or 3)
 
     assert call(cli.log, peers)[0] == 3
     assert [list(query.peers) for query in queries] == [listed]

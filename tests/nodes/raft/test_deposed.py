@@ -6,8 +6,8 @@ import pytest
 
 from nodes.raft.messages import Heartbeat, Transfer
 from tests.nodes.kv.cluster import Town
+from zactor.replication.members.resizing import MayGo
 from zactor.replication.messages import NotLeader
-from zactor.replication.resizing import MayGo
 from zactor.testing.faults import Simulated
 
 

@@ -9,7 +9,7 @@ from nodes.raft.members import (
     with_newcomer,
     without_node,
 )
-from zactor.replication.identity import PeerIdentity, genesis, has_formed, new_identity, node_of
+from zactor.replication.members.identity import PeerIdentity, genesis, has_formed, new_identity, node_of
 
 TOKENS = {"kv/0": 10, "kv/1": 11, "kv/2": 12}
 

@@ -21,8 +21,8 @@ from tests.nodes.raft.disks import StepDisk, run
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.scripted import MACHINE, NODES, THREE, Scene, empty, files_of
 from zactor.errors import Refused
-from zactor.replication.batches import encode_records
-from zactor.replication.sessions import Sessions
+from zactor.replication.requests.batches import encode_records
+from zactor.replication.requests.sessions import Sessions
 
 A, B, C, D, E = NODES
 LATER = Members((A, B, C), (D,))

@@ -11,7 +11,7 @@ from nodes.raft.members import Members
 from nodes.raft.messages import LogEntry, RemovePeer
 from tests.nodes.raft.group import entry
 from tests.nodes.raft.scripted import MACHINE, NODES, THREE, TOKEN, PreparedPeer, folder, submit
-from zactor.replication.identity import PeerMemory
+from zactor.replication.members.identity import PeerMemory
 from zactor.replication.messages import OpenSession, Submit
 from zactor.testing.stage import Stage
 

@@ -21,11 +21,11 @@ from tests.nodes.raft.scripted import (
 )
 from zactor.actor import LinkChanged
 from zactor.errors import Refused
-from zactor.replication.identity import PeerMemory, new_identity
-from zactor.replication.identity_file import write_down
+from zactor.replication.log.saving import Full
+from zactor.replication.members.identity import PeerMemory, new_identity
+from zactor.replication.members.identity_file import write_down
+from zactor.replication.members.resizing import LetGo, ResizeVerdict, Welcome
 from zactor.replication.messages import NotLeader
-from zactor.replication.resizing import LetGo, ResizeVerdict, Welcome
-from zactor.replication.saving import Full
 
 A, B, C, D, E = NODES
 WITH_LEARNER = Members((A, B, C), (D,))

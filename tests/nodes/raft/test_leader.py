@@ -9,7 +9,7 @@ from nodes.raft.messages import Appended, Heartbeat, HeartbeatReply, Rejected, S
 from nodes.raft.progress import Progress, ProgressState
 from tests.nodes.raft.alone import SETTINGS, Alone
 from tests.nodes.raft.test_counting import leader
-from zactor.replication.inflight import FIRST_SIZE, INFLIGHT_MAX
+from zactor.replication.consensus.inflight import FIRST_SIZE, INFLIGHT_MAX
 
 PROBE, REPLICATE, SNAPSHOT = ProgressState
 TIMEOUT_NS = SETTINGS.election_timeout_ns

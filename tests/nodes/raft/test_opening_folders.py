@@ -16,7 +16,7 @@ from tests.nodes.raft.scripted import files_of
 from tests.nodes.raft.stories import MACHINE, MEMBERS
 from zactor.errors import Corrupt
 from zactor.message import decoder, encode
-from zactor.replication.snapshots import write_snapshot
+from zactor.replication.log.snapshots import write_snapshot
 from zactor.storage.journal import origin_of, record, scan
 from zactor.storage.length import JournalLength, LengthFile
 

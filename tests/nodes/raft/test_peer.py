@@ -9,7 +9,7 @@ import pytest
 from nodes.raft import RaftOperator
 from tests.nodes.raft.ledger import Ledger
 from tests.nodes.raft.peers import Open, Peers
-from zactor.replication.identity import node_of
+from zactor.replication.members.identity import node_of
 from zactor.replication.messages import Submit
 from zactor.testing.faults import Simulated
 

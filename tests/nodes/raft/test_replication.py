@@ -9,7 +9,7 @@ from nodes.raft.messages import Appended, AppendEntries, HeartbeatReply, Rejecte
 from nodes.raft.progress import ProgressState
 from tests.nodes.raft.alone import Alone
 from tests.nodes.raft.group import MS, Group, commands, entry, isolate
-from zactor.replication.inflight import INFLIGHT_MAX
+from zactor.replication.consensus.inflight import INFLIGHT_MAX
 
 
 def progress(group: Group, leader: str, name: str):  # type: ignore[no-untyped-def]

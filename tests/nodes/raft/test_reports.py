@@ -21,9 +21,9 @@ from nodes.raft.messages import (
 )
 from tests.nodes.raft.scripted import MACHINE, NODES, THREE, TOKEN, PreparedPeer, Scene, empty, folder, submit
 from zactor.message import encode
-from zactor.replication.batches import BULK_SIZE, CommandBatch
-from zactor.replication.identity import PeerMemory
+from zactor.replication.members.identity import PeerMemory
 from zactor.replication.messages import OpenSession, Submit, Survived
+from zactor.replication.requests.batches import BULK_SIZE, CommandBatch
 
 A, B, C, D, E = NODES
 

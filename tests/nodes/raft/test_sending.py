@@ -9,8 +9,8 @@ from nodes.raft.progress import PROBE_SIZE_MAX, Progress, ProgressState
 from tests.nodes.raft.alone import SETTINGS, Alone
 from tests.nodes.raft.test_counting import leader
 from zactor.message import Message
-from zactor.replication.batches import BULK_SIZE
-from zactor.replication.inflight import FIRST_SIZE
+from zactor.replication.consensus.inflight import FIRST_SIZE
+from zactor.replication.requests.batches import BULK_SIZE
 
 PROBE, REPLICATE, SNAPSHOT = ProgressState
 REPLY = HeartbeatReply(term=1, round=1)

@@ -251,7 +251,7 @@ def test_the_state_of_another_machine_is_refused() -> None:
 @pytest.fixture(autouse=True)
 def _little_room(monkeypatch: pytest.MonkeyPatch) -> None:
     """So that it is used up now and then."""
-    monkeypatch.setattr("zactor.replication.logfiles.AHEAD", 256)
+    monkeypatch.setattr("zactor.replication.log.logfiles.AHEAD", 256)
 
 
 # --- room that is made ahead
@@ -432,7 +432,7 @@ def test_a_peer_whose_only_snapshot_is_damaged_is_refused() -> None:
 
 def test_a_damaged_snapshot_is_passed_over_for_what_is_still_there(monkeypatch: pytest.MonkeyPatch) -> None:
     peer = with_snapshot()
-    monkeypatch.setattr("zactor.replication.logfiles.remove_older", _keep)
+    monkeypatch.setattr("zactor.replication.log.logfiles.remove_older", _keep)
     run(peer.snapshot(4))
     assert peer.disk.names == ["journal.2", "journal.3", "snapshot.2", "snapshot.3"]
     peer.disk.flip("snapshot.3", 8 * 30)
@@ -448,7 +448,7 @@ async def _keep(_disk: object, _oldest: int) -> None:
 
 def test_a_journal_that_is_missing_is_told_as_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     peer = with_snapshot()
-    monkeypatch.setattr("zactor.replication.logfiles.write_snapshot", _full)
+    monkeypatch.setattr("zactor.replication.log.logfiles.write_snapshot", _full)
     for _ in range(2):
         with pytest.raises(DiskFull):
             run(peer.snapshot(4))

@@ -9,8 +9,8 @@ from nodes.raft.messages import Heartbeat, TimeoutNow, Transfer
 from nodes.raft.transfers import CANNOT_LEAD, PAUSE_TIMEOUTS
 from tests.nodes.raft.scripted import NODES, TIMEOUT_S, Scene, empty, submit
 from zactor.errors import Refused
+from zactor.replication.log.saving import Full
 from zactor.replication.messages import NotLeader, OpenSession
-from zactor.replication.saving import Full
 
 A, B, C, D, E = NODES
 

@@ -17,7 +17,7 @@ import pytest
 
 from tests.support.ports import free_port
 from zactor import AsyncioActor, method
-from zactor.asyncio_actor.ports import OPTIONS, Port
+from zactor.sim.asyncio_actor.ports import OPTIONS, Port
 from zactor.testing import Simulated
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the simulated sockets follow those of Linux")

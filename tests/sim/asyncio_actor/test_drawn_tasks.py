@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from zactor import AsyncioActor, method
-from zactor.asyncio_actor.failures import FailedFuture
+from zactor.sim.asyncio_actor.failures import FailedFuture
 from zactor.testing import Simulated
 
 STEPS = 25

@@ -13,10 +13,10 @@ import uuid
 import pytest
 
 from zactor import Actor, AsyncioActor, method
-from zactor.asyncio_actor import system_calls
 from zactor.cli.main import run
-from zactor.sim import programs
-from zactor.sim.determinism import escapes_in
+from zactor.sim.asyncio_actor import system_calls
+from zactor.sim.guards import programs
+from zactor.sim.guards.determinism import escapes_in
 from zactor.testing import Simulated, SimulationEscape, library_setting
 
 LIBRARY = """\

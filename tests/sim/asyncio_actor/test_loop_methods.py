@@ -9,7 +9,7 @@ import inspect
 import pytest
 
 from zactor import AsyncioActor
-from zactor.asyncio_actor.loop import ProgramLoop
+from zactor.sim.asyncio_actor.loop import ProgramLoop
 from zactor.testing import Simulated, SimulationEscape
 
 METHODS = [name for name in dir(asyncio.SelectorEventLoop) if not name.startswith("_")]

@@ -20,7 +20,7 @@ import pytest
 
 from zactor import ActorFailed, AsyncioActor, Down, UserError, launch, method
 from zactor import on as handler
-from zactor.asyncio_actor.packets import BUFFER_BYTES
+from zactor.sim.asyncio_actor.packets import BUFFER_BYTES
 from zactor.testing import Simulated, SimulationEscape
 
 

@@ -7,13 +7,13 @@ import sys
 
 import pytest
 
-from zactor.asyncio_actor.packets import Connect, Datagram, Segment
 from zactor.cli.main import run
 from zactor.sim import runner
+from zactor.sim.asyncio_actor.packets import Connect, Datagram, Segment
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.short_runs import run_short
 from zactor.topology import read
-from zactor.values.event_names import sort_of_event
+from zactor.values.texts.event_names import sort_of_event
 
 PROGRAM = """
 import asyncio, logging

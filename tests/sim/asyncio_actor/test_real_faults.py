@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.asyncio_actor.far_ends import SERVER, Ends
-from tests.asyncio_actor.test_programs import Host, on
+from tests.sim.asyncio_actor.far_ends import SERVER, Ends
+from tests.sim.asyncio_actor.test_programs import Host, on
 from tests.support.rights import IS_NETWORK_ADMIN
 from zactor.testing import Simulated
 

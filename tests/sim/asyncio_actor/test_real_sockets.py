@@ -7,10 +7,10 @@ import sys
 
 import pytest
 
-from tests.asyncio_actor.drawn_streams import draw, follow
+from tests.sim.asyncio_actor.drawn_streams import draw, follow
 from tests.support.ports import free_port
 from zactor import AsyncioActor, method
-from zactor.asyncio_actor.streams import Stream
+from zactor.sim.asyncio_actor.streams import Stream
 from zactor.testing import Simulated
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the simulated sockets follow those of Linux")

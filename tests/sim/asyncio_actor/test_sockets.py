@@ -16,8 +16,8 @@ from socket import gethostbyname
 
 import pytest
 
-from tests.asyncio_actor.test_programs import Collector, Host, echo, hosts, on  # noqa: F401
-from zactor.asyncio_actor.sockets import ProgramSocket
+from tests.sim.asyncio_actor.test_programs import Collector, Host, echo, hosts, on  # noqa: F401
+from zactor.sim.asyncio_actor.sockets import ProgramSocket
 from zactor.testing import Simulated
 
 # ruff: noqa: F811

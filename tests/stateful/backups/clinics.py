@@ -11,7 +11,7 @@ from typing import Any
 
 from tests.launchers.keeping import Operator
 from zactor.cli.commands import save as commands
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 FILE = str(Path(__file__).with_name("clinic.py"))
 

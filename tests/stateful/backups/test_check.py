@@ -23,9 +23,9 @@ from zactor.cli.backups.saving import save_state
 from zactor.cli.commands.save import restore, save
 from zactor.cli.common import say
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.launchers.backup.archive import read_save
 from zactor.launchers.backup.forms import given_save
+from zactor.live.home.folders import Home
 from zactor.stateful.checks.trial import try_return
 from zactor.stateful.erasing.purge_list import listed_purge
 from zactor.stateful.erasing.saved_purges import purges_in_state

@@ -22,7 +22,7 @@ from zactor.stateful.erasing.purge_list import PurgedKeys, listed_purge
 from zactor.stateful.erasing.purged_runs import entry_of_purged_run
 from zactor.stateful.erasing.repeating import RepeatedPurges
 from zactor.stateful.erasing.saved_purges import notes_on_purges
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 SLOT = slot_of("adalbert")
 NEIGHBOUR, *OTHERS = itertools.islice((key for key in map(str, itertools.count()) if slot_of(key) == SLOT), 3)

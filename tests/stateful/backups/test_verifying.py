@@ -16,13 +16,13 @@ from tests.launchers.keeping import operating
 from tests.live.running import eventually_in_loop
 from tests.stateful.backups.clinics import clinic, command, node
 from zactor.cli.commands.save import save
-from zactor.home.folders import Home
 from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.hold import is_held
 from zactor.launchers.backup.verifying import StateVerifier
 from zactor.launchers.state.files import states_in
+from zactor.live.home.folders import Home
 from zactor.message import encode
-from zactor.replication.snapshots import SnapshotTrailer
+from zactor.replication.log.snapshots import SnapshotTrailer
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.shard_files import sharded_folders
 from zactor.stateful.entities.store import ENTITY

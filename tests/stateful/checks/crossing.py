@@ -23,9 +23,9 @@ from tests.values.samples import table
 from zactor.kernel.formats import layouts
 from zactor.kernel.versions import read_answer, read_body
 from zactor.message import Opaque
-from zactor.values.codec import encoded, packed
-from zactor.values.reading import reader_of
-from zactor.values.stored import dumps_for_readers
+from zactor.values.storing.stored import dumps_for_readers
+from zactor.values.wire.codec import encoded, packed
+from zactor.values.wire.reading import reader_of
 
 TYPES = [row for row in table() if row.travels == "yes"]
 

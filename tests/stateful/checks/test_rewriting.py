@@ -18,7 +18,7 @@ from zactor.stateful.durable.entries import CLASS, SHAPES
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.messages import CountShard, RewriteEntities
 from zactor.stateful.entities.store import DamagedRows
-from zactor.values.changes import shapes_of
+from zactor.values.storing.changes import shapes_of
 
 COUNT = 250
 HERE = sys.modules[__name__]

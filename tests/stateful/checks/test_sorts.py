@@ -6,9 +6,9 @@ import pytest
 
 from tests.nodes.gateway.serving import served
 from zactor import UserError
-from zactor.plugins import registry
+from zactor.deploys.checks.new_code import check_fit
+from zactor.topology.plugins import registry
 from zactor.topology.read import load
-from zactor.upgrades.new_code import check_fit
 
 HEAD = "from zactor import Actor, Message, Workflow, on\nclass Go(Message[str]): pass\n"
 HANDLER = "\n    @on\n    def go(self, message: Go) -> str:\n        self.seen = True\n        return "

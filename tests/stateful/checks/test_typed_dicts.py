@@ -10,8 +10,8 @@ import pytest
 from tests.stateful.checks.class_changes import Source
 from tests.stateful.checks.places import load
 from zactor.stateful.durable.messages import ListAside
-from zactor.values.changes import Migration, Shape, decode_shapes, shapes_of
-from zactor.values.stored import dumps
+from zactor.values.storing.changes import Migration, Shape, decode_shapes, shapes_of
+from zactor.values.storing.stored import dumps
 
 SHOP = """
 from typing_extensions import TypedDict

@@ -10,15 +10,15 @@ from types import SimpleNamespace
 import pytest
 
 from zactor import Actor, Message, on
-from zactor.plugins import registry
 from zactor.stateful.checks import kept_messages
 from zactor.stateful.checks.stored_state import objection
 from zactor.stateful.durable.kept_values import KeptValue
 from zactor.stateful.durable.messages import GetCopy, KeptPage, RemoveTimers
 from zactor.topology.model import Instance
-from zactor.values import droppable_fields
-from zactor.values.changes import Migration, shapes_of
-from zactor.values.stored import dumps
+from zactor.topology.plugins import registry
+from zactor.values.storing import droppable_fields
+from zactor.values.storing.changes import Migration, shapes_of
+from zactor.values.storing.stored import dumps
 
 HERE = sys.modules[__name__]
 

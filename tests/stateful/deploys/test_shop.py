@@ -18,7 +18,7 @@ from tests.cli.transcript import lines_until
 from tests.deploys.project import Project, project_with, until
 from tests.docs.pages import ROOT
 from tests.support.user_modules import forgotten_afterwards
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 

@@ -15,9 +15,10 @@ import pytest
 from tests.launchers.keeping import operating
 from tests.launchers.virtual_runs import built, node, now_s, virtual
 from tests.support.user_modules import forgotten_afterwards
+from zactor.deploys.checks.state_checks import ReturnVerdict
 from zactor.errors import ConnectionLost
-from zactor.home.folders import Home
 from zactor.launchers.state.files import states_in
+from zactor.live.home.folders import Home
 from zactor.stateful.checks import kept_messages
 from zactor.stateful.checks import trial as checks
 from zactor.stateful.checks.entity_folders import try_save
@@ -25,8 +26,7 @@ from zactor.stateful.checks.trial import try_return
 from zactor.stateful.durable.kept_values import FAILURE, KeptValue
 from zactor.stateful.durable.messages import KeptPage, ReadKept
 from zactor.topology.read import load
-from zactor.upgrades.state_checks import ReturnVerdict
-from zactor.values import droppable_fields
+from zactor.values.storing import droppable_fields
 
 LOST = {"audit": {"shop.Noted"}}
 

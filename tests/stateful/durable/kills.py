@@ -17,12 +17,12 @@ from typing import Any
 
 import zactor
 from zactor import AsyncClient
-from zactor.debug.runlog import RunLog
-from zactor.home.folders import Home
 from zactor.launchers.control import Nodes, ask_launcher
-from zactor.plugins import registry
+from zactor.live.home.folders import Home
+from zactor.logs.reading.runlog import RunLog
 from zactor.stateful.durable.export import attributes_of, read_copy
 from zactor.stateful.durable.messages import GetCopy, GiveBack, ListAside
+from zactor.topology.plugins import registry
 
 TRIALS = Path(__file__).parents[3] / "configs" / "trials"
 ACCOUNTS = ("account/0", "account/1")

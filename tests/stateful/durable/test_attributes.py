@@ -12,7 +12,7 @@ from tests.stateful.durable.harness import see
 from zactor import Actor, Table, UserError
 from zactor.stateful.durable.attributes import Attributes
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, DELETED, ROW, SHAPES, Entries, apply
-from zactor.values.stored import Unkeepable
+from zactor.values.storing.stored import Unkeepable
 
 GIVEN = {"size": 1, "names": ["a"]}
 NAMES = ("size", "names", "start", "x", "y")

@@ -13,7 +13,7 @@ import pytest
 from tests.stateful.durable.harness import Do, Doer, Ground, crash_points, ref
 from tests.stateful.durable.shapes import JOURNAL, Shape, slow_in_shards
 from zactor import Actor, ActorFailed, Message, Ref, Refused, Secret, Session, UserError, field, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.message import encode
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
@@ -24,7 +24,7 @@ from zactor.stateful.durable.idempotency import IdempotencyKey, IdempotencyKeyRe
 from zactor.stateful.durable.idempotent_answers import message_hash
 from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.durable.session import calls_with_key
-from zactor.values.secret import has_secret
+from zactor.values.secrets.secret import has_secret
 
 pytestmark = pytest.mark.costly
 

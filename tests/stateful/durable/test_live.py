@@ -14,9 +14,9 @@ import zactor
 from tests.cli.transcript import Place
 from tests.docs.pages import ROOT
 from tests.stateful.durable.kills import kill_under_load
-from zactor.debug.replay import Replay
-from zactor.plugins import registry
+from zactor.debug.replays.replay import Replay
 from zactor.recording.file import read
+from zactor.topology.plugins import registry
 
 pytestmark = pytest.mark.live
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tests.stateful.durable.harness import Ground
 from tests.stateful.durable.shapes import JOURNAL, WITHOUT_KEYS, only_in
 from zactor import Actor, Message, Ref, Topic, on
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.kernel.cell import Published
 from zactor.message import INCARNATION_BITS, SEQUENCE_BITS
 from zactor.recording.file import Mapped, read

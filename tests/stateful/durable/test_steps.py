@@ -30,7 +30,7 @@ from zactor.stateful.durable.step_jobs import StepEnded, StepJob, StepsInterrupt
 from zactor.stateful.durable.step_runner import StepRunner
 from zactor.stateful.durable.steps import StepDue, StepDueByPermit
 from zactor.stateful.durable.stored_errors import stored_error
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
 
 pytestmark = pytest.mark.costly
 

@@ -22,7 +22,7 @@ from zactor.stateful.durable.durable_asks import AskAnswered, failure_of
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.kept_conversion import converted
 from zactor.stateful.durable.stored_errors import DEPTH_MAX, class_at, error_from, error_text, stored_error
-from zactor.values.changes import Migration
+from zactor.values.storing.changes import Migration
 
 
 class Locked(Refused):

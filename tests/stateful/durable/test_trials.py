@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.trials import ROOT
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.kernel.scheduler import Kernel
 from zactor.recording.file import MemoryRecording, read
 from zactor.recording.recorder import Recorder

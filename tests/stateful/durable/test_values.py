@@ -19,7 +19,7 @@ from zactor import Corrupt, Ref, Refused, Table
 from zactor.stateful.durable.export import FIRST_LINE, attributes_of, read_copy, write_copy
 from zactor.stateful.durable.journals import parts_of, read_parts
 from zactor.table import changed_rows, rows_of, settle, table_of, undo
-from zactor.values.stored import Unkeepable, dumps, loads
+from zactor.values.storing.stored import Unkeepable, dumps, loads
 
 pytestmark = pytest.mark.costly
 

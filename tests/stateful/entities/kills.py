@@ -19,8 +19,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from zactor.debug.runlog import RunLog
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
+from zactor.logs.reading.runlog import RunLog
 from zactor.topology.model import Topology
 from zactor.topology.read import read
 from zactor.topology.trials import Fault

@@ -13,7 +13,7 @@ from zactor.stateful.entities import rows
 from zactor.stateful.entities.rows import entities_around
 from zactor.stateful.entities.store import DamagedRows
 from zactor.stateful.entities.timers import TimerClock
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 KEYS = sorted("".join(each) for count in (1, 2, 3) for each in itertools.product("\0\1aé", repeat=count))
 

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from zactor import ActorStopped, AskTimeout, ConnectionLost, UserError
-from zactor.replication.resizing import MayGo, ResizeVerdict, Welcome
+from zactor.replication.members.resizing import MayGo, ResizeVerdict, Welcome
 from zactor.stateful.entities import cli_drain, cli_shards
 from zactor.stateful.entities.copies import CopyStatus, DescribeShards, DrainProcesses, RecoverShards, ShardStatus
 from zactor.stateful.entities.messages import ShardCounts
@@ -64,7 +64,7 @@ def test_ps_and_why_show_a_shard_with_a_leader_and_one_without():
 def test_a_drain_asks_by_its_flags_and_reports_each_verdict(monkeypatch, capsys, flags, asked, word):
     resizer = AsyncMock()
     resizer.poll.side_effect = [ResizeVerdict("yes", "mind"), ResizeVerdict("yes", "")]
-    monkeypatch.setattr("zactor.launchers.resizer.Resizer", lambda *_given: resizer)
+    monkeypatch.setattr("zactor.deploys.rollout.resizer.Resizer", lambda *_given: resizer)
     monkeypatch.setattr(cli_drain, "run", lambda work, *_flags: asyncio.run(work(client_with())))
 
     cli_drain.drain(["c/2"], **flags)

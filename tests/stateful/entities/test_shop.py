@@ -24,7 +24,7 @@ from tests.cli.transcript import Place, forking
 from tests.docs.pages import ROOT
 from tests.support.ports import free_port
 from zactor import Refused
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = pytest.mark.costly
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from zactor import ActorFailed, launch
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 

@@ -12,8 +12,8 @@ from tests.support.trials import ROOT, verdict_of
 from zactor.errors import UserError
 from zactor.judges import Call, History
 from zactor.judges.judge import judge_named
-from zactor.plugins import registry
 from zactor.sim.runner import as_drawn, plan_of, run
+from zactor.topology.plugins import registry
 from zactor.topology.read import load, read
 
 TRIAL = ROOT / "configs" / "trials" / "entities-trial.yaml"

@@ -245,7 +245,7 @@ def test_a_new_version_drops_the_items_that_it_cannot_read_only_with_consent(mon
     raised = load(Source("", changed.replace("version=1", "version=2"))).Run
     with deployment.started({"runs": raised}) as stage, pytest.raises(ActorFailed, match=r"--drop-field Run\.feed"):
         read(stage, "runs:1")
-    monkeypatch.setattr("zactor.values.droppable_fields.accepted", {"Run.feed"})
+    monkeypatch.setattr("zactor.values.storing.droppable_fields.accepted", {"Run.feed"})
     with deployment.started({"runs": raised}) as stage:
         assert list(read(stage, "runs:1", 0).values()) == [Missed(2), "newer"]
         assert [each["count"] for each in stage.logged("feed_items_dropped")] == [2]

@@ -9,10 +9,10 @@ import pydantic
 import pytest
 
 from tests.stateful.feeds.kinds import Say
-from zactor.contracts.outputs import rendered
+from zactor.kernel.contracts.outputs import rendered
 from zactor.stateful.feeds.messages import FeedItem, stored_item
-from zactor.values.changes import Migration
-from zactor.values.stored import dumps_for_readers
+from zactor.values.storing.changes import Migration
+from zactor.values.storing.stored import dumps_for_readers
 
 
 class Named(pydantic.BaseModel):

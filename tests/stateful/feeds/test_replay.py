@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.stateful.feeds.kinds import Speak, Speaker
-from zactor.debug.replay import Replay
+from zactor.debug.replays.replay import Replay
 from zactor.recording.file import Mapped, read
 from zactor.recording.recorder import Recorder
 from zactor.sim.virtual import Virtual

@@ -6,9 +6,9 @@ import math
 
 import pytest
 
-from tests.jobs.test_cron import SECOND_NS, Report, add, reported
 from tests.stateful.limits.kinds import Job, outside
 from tests.stateful.limits.test_limit import Site
+from tests.test_cron import SECOND_NS, Report, add, reported
 from zactor import Actor, Cron, UserError, on
 from zactor.stateful.limits.rates import interval_ns
 

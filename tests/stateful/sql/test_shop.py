@@ -21,7 +21,7 @@ from tests.support.groups import imported_from
 from tests.support.older import RELEASES, ROOT
 from tests.support.ports import free_port
 from zactor import AsyncClient
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 

@@ -16,7 +16,7 @@ from zactor.stateful.entities.store import DamagedRows
 from zactor.stateful.sql import engine, scanning
 from zactor.stateful.sql.scans import pages
 from zactor.stateful.sql.statement import SqlStatement, tokens_of
-from zactor.values.secret import has_secret
+from zactor.values.secrets.secret import has_secret
 
 ENDLESS = "with recursive c(n) as (select 1 union all select n + 1 from c) "
 

@@ -12,8 +12,8 @@ import pytest
 
 from tests.stateful.workflows.kinds import Approve, Go, Note, Place, Release, Reserve, Scripted, calls, charge
 from zactor import NotStorable, Refused, TooLarge, start_of
-from zactor.loop.driven import DrivenLoop
-from zactor.sim.determinism import escapes_in
+from zactor.sansio.loop.driven import DrivenLoop
+from zactor.sim.guards.determinism import escapes_in
 
 HEAD = """
 import asyncio, os, random, time, uuid

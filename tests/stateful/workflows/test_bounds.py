@@ -14,7 +14,7 @@ from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.workflows import driver
 from zactor.stateful.workflows.awaiting import RACE_PARTS_MIN
 from zactor.stateful.workflows.messages import EraseRun, RetryRun
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
 
 pytestmark = pytest.mark.costly
 

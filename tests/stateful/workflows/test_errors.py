@@ -20,8 +20,8 @@ from zactor import Actor, Secret, on
 from zactor.stateful.durable.library_errors import read_body
 from zactor.stateful.durable.messages import ListAside
 from zactor.stateful.durable.stored_errors import error_from, error_text, stored_error
-from zactor.values import masking
-from zactor.values.stored import dumps, loads
+from zactor.values.secrets import masking
+from zactor.values.storing.stored import dumps, loads
 
 
 class ApiError(Exception):

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import astuple, replace
 
-from zactor.plugins.loaded_code import checksum_of
+from zactor.deploys.code.loaded_code import checksum_of
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.durable.stored_errors import stored_error
@@ -17,7 +17,7 @@ from zactor.stateful.workflows.history import RAISED, RETRYING, RETURNED, STEP, 
 from zactor.stateful.workflows.stored_runs import StoredRun
 from zactor.stateful.workflows.viewer.run_details import details_of
 from zactor.stateful.workflows.viewer.run_list import RunFilter, RunList
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
 
 CHARGE = RunCommand(STEP, "charge", "", "a.py:1", function="shop.")
 TELL = RunCommand(history.TELL, "Note", "log", "a.py:1")

@@ -18,7 +18,7 @@ from hypothesis.internal.conjecture.junkdrawer import gc_cumulative_time
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Go, calls
 from zactor import Attempt
-from zactor.sim.escapes import SimulationEscape, guarded
+from zactor.sim.guards.escapes import SimulationEscape, guarded
 from zactor.sim.heap import WALL_NS
 from zactor.testing import Simulated, library_setting
 

@@ -12,7 +12,7 @@ import pytest
 from tests.stateful.workflows import kinds
 from tests.stateful.workflows.kinds import Go, calls
 from zactor import Actor, Attempt, Cancelled, Message, Workflow, on
-from zactor.replication.resizing import StepAside
+from zactor.replication.members.resizing import StepAside
 from zactor.stateful.durable.attempts import traits_of, with_attempt
 from zactor.stateful.durable.messages import ListAside
 from zactor.testing import Simulated

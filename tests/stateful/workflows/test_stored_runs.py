@@ -27,7 +27,7 @@ from zactor.stateful.workflows.history import RunCommand, RunHeader, RunTurn, re
 from zactor.stateful.workflows.recorded_state import state_without_places
 from zactor.stateful.workflows.retention import RetentionLoss, expiry_ns, has_late_alarm
 from zactor.stateful.workflows.value_migration import RunTables, migrated
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
 
 SECOND_NS = 10**9
 NOW_NS = 1000 * SECOND_NS & WALL_MASK

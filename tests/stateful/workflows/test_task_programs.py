@@ -12,7 +12,7 @@ import pytest
 
 from tests.stateful.workflows import task_programs
 from tests.stateful.workflows.task_programs import BLOCKS, LEAVES, ONLY_IN_RUNS, compare, histories
-from zactor.loop.tasks import NumberedFuture
+from zactor.sansio.loop.tasks import NumberedFuture
 from zactor.stateful.workflows import execution
 
 pytestmark = pytest.mark.costly

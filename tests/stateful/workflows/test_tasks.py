@@ -28,7 +28,7 @@ from tests.stateful.workflows.kinds import (
     script,
 )
 from zactor import Cancelled, CancelRun
-from zactor.loop import driven
+from zactor.sansio.loop import driven
 from zactor.stateful.entities.replay import _break_where_run_goes_on
 from zactor.stateful.workflows import execution
 

@@ -20,7 +20,7 @@ from zactor.stateful.workflows.checking import RunCheck
 from zactor.stateful.workflows.history import ENTRIES_MAX, RETURNED, SIZE_MAX, RunHeader, RunTurn, stored
 from zactor.stateful.workflows.instances import new_execution
 from zactor.stateful.workflows.stored_runs import StoredRun
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
 
 ENTITY = object.__new__(Scripted)
 ENTITY._cell = None

@@ -6,8 +6,8 @@ import pytest
 
 from tests.support.scripts import own_modules
 from zactor.errors import UserError
-from zactor.plugins import clashes
 from zactor.topology import read
+from zactor.topology.plugins import clashes
 
 RATES = {"north/rates.py": "A = 1", "south/rates.py": "A = 2"}
 

@@ -18,11 +18,11 @@ from tests.support.scripts import own_modules
 from zactor import Node, Topology
 from zactor.errors import UserError
 from zactor.launchers.remote.sources import gathered
-from zactor.plugins import import_path, registry
-from zactor.plugins.apart import within
-from zactor.plugins.import_path import ImportPath
 from zactor.topology import build, read
 from zactor.topology.imports import with_import_path
+from zactor.topology.plugins import import_path, registry
+from zactor.topology.plugins.apart import within
+from zactor.topology.plugins.import_path import ImportPath
 
 pytestmark = pytest.mark.costly
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zactor.plugins.import_scan import Import, ImportPlace, imports_in, top_level_names
+from zactor.topology.plugins.import_scan import Import, ImportPlace, imports_in, top_level_names
 
 SOURCE = b"""
 import top.inner, other

@@ -12,11 +12,11 @@ import pytest
 from tests.support.scripts import own_modules, run_script
 from zactor import Failure, Node, Refused, Topology, UserError, launch
 from zactor.kernel.formats.layouts import signed
-from zactor.plugins import main_file, registry
 from zactor.storage.statefolder import is_same_kind
 from zactor.topology import build, read
-from zactor.values.classes import class_named
-from zactor.values.main_names import home_of, present_module, script_named, with_module
+from zactor.topology.plugins import main_file, registry
+from zactor.values.storing.main_names import home_of, present_module, script_named, with_module
+from zactor.values.types.classes import class_named
 
 pytestmark = pytest.mark.costly
 

@@ -13,7 +13,7 @@ import nodes
 from zactor import Actor
 from zactor.actor import describe
 from zactor.errors import UserError
-from zactor.plugins import registry
+from zactor.topology.plugins import registry
 
 pytestmark = pytest.mark.costly
 

@@ -20,7 +20,9 @@ OTHERS = {
     "package": (PACKAGE, "from nodes import WORD"),
     "module of a package": (PACKAGE, "from nodes.mine import WORD"),
 }
-OURS = "from zactor.plugins import registry; from nodes.hello.messages import Greet; assert not registry.broken()"
+OURS = (
+    "from zactor.topology.plugins import registry; from nodes.hello.messages import Greet; assert not registry.broken()"
+)
 
 
 def printed(folder: Path, files: dict[str, str], *lines: str) -> list[str]:

@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 
 import typer
 
-from zactor.cli.typer_internals import is_option, parse_words, takes_path
+from zactor.cli.arguments.typer_internals import is_option, parse_words, takes_path
 from zactor.errors import UserError
-from zactor.values.urls import is_url, masked
+from zactor.values.secrets.urls import is_url, masked
 
 TARGETS = ("-t", "-n", "--dir")
 """The flags that select a command's target."""

@@ -13,8 +13,8 @@ import stat
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.home.folders import FILE_SUFFIXES, Home, LockFile, chosen_folder, home_of
-from zactor.values.text import text_of
+from zactor.live.home.folders import FILE_SUFFIXES, Home, LockFile, chosen_folder, home_of
+from zactor.values.texts.text import text_of
 
 DEFAULT_NAME = "topology.yaml"
 

@@ -22,13 +22,13 @@ from zactor.kernel.queries.descriptions import (
     passes_on,
 )
 from zactor.message import MESSAGE_SIZE_MAX, Message, Opaque
-from zactor.plugins import registry
 from zactor.topology.model import Instance
+from zactor.topology.plugins import registry
 from zactor.units import format_size
-from zactor.values.text import did_you_mean, text_of
-from zactor.values.words import plain as plain
-from zactor.values.words import type_name as type_name
-from zactor.values.words import written as written
+from zactor.values.input.words import plain as plain
+from zactor.values.input.words import type_name as type_name
+from zactor.values.input.words import written as written
+from zactor.values.texts.text import did_you_mean, text_of
 
 Messages: TypeAlias = Mapping[str, type[Message[Any]]]
 """Message classes by the names that people write."""

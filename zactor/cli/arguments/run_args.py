@@ -9,18 +9,18 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zactor.cli.arguments.selection import RunTimes, TimeSpan
 from zactor.cli.commands.runs import home_and_run, running_home
 from zactor.cli.common import STANDARD, given_file, say, write_file
-from zactor.cli.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
-from zactor.home.folders import FILE_SUFFIXES, Home
-from zactor.plugins.apart import quietly
-from zactor.plugins.libraries import require_libraries
+from zactor.live.home.folders import FILE_SUFFIXES, Home
 from zactor.topology.model import file_and_class
-from zactor.values.text import shown
+from zactor.topology.plugins.apart import quietly
+from zactor.topology.plugins.libraries import require_libraries
+from zactor.values.texts.text import shown
 
 if TYPE_CHECKING:
-    from zactor.debug.run import RunFolder
+    from zactor.debug.runs.run import RunFolder
 
 
 def need_numpy() -> None:
@@ -59,9 +59,9 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
 def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path:
     """Return the folder with the recordings of a bundle. If the folder is missing, simulate the bundle again."""
     from zactor.cli.campaigns.bundles import bundles_of
-    from zactor.debug.sim_info import FILE
+    from zactor.debug.runs.sim_info import FILE
     from zactor.sim import runner
-    from zactor.sim.bundle import read_bundle
+    from zactor.sim.results.bundle import read_bundle
     from zactor.trials.recorded_sim import note_place, run_recorded
 
     bundle = read_bundle(path, text)
@@ -81,7 +81,7 @@ def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path
 
 def read_run(home: Home | None, where: Path) -> RunFolder:
     """Open a run's folder, and warn of the gaps in its logs and recordings."""
-    from zactor.debug.run import RunFolder
+    from zactor.debug.runs.run import RunFolder
 
     run = RunFolder(where, is_running=running_home(home, where) is not None)
     for gap in run.gaps:

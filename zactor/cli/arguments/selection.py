@@ -24,15 +24,15 @@ import msgspec
 
 from zactor.cli.common import say
 from zactor.clocks.hlc import COUNTER_MASK
-from zactor.debug import sim_info
-from zactor.debug.runlog import Event, RunLog, time_ns
-from zactor.debug.sim_info import TrialNote
+from zactor.debug.runs import sim_info
+from zactor.debug.runs.sim_info import TrialNote
 from zactor.errors import UserError
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
+from zactor.logs.reading.runlog import Event, RunLog, time_ns
 from zactor.topology.model import is_like
 from zactor.units import parse_duration
-from zactor.values.event_names import TRUE_NS
-from zactor.values.text import did_you_mean
+from zactor.values.texts.event_names import TRUE_NS
+from zactor.values.texts.text import did_you_mean
 
 SECOND_NS = 1_000_000_000
 

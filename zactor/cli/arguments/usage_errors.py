@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import typer
 
-from zactor.cli.typer_internals import is_option, unknown_flag
-from zactor.values.text import did_you_mean
-from zactor.values.urls import masked
+from zactor.cli.arguments.typer_internals import is_option, unknown_flag
+from zactor.values.secrets.urls import masked
+from zactor.values.texts.text import did_you_mean
 
 
 def usage_error(problem: typer.TyperException) -> str:

@@ -10,15 +10,15 @@ import typer
 from zactor.cli.backups.losses import doubt_of_older_save, say_origin, uncovered, with_known_state
 from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.common import DEFAULT_FILE, FAILED, say
+from zactor.deploys.checks.state_checks import SaveVerdict, state_checks
+from zactor.deploys.releases.dropped import with_consents
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, counted, read_save
 from zactor.launchers.backup.forms import check_kinds, given_save, has_shards, sharded_saves
 from zactor.launchers.backup.verifying import StateVerifier
-from zactor.launchers.changes import listing
-from zactor.launchers.releases.dropped import with_consents
 from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.topology.model import Topology, node_name
-from zactor.upgrades.state_checks import SaveVerdict, state_checks
 
 
 def check_save(folder: Path, wanted: Topology | None, later_save: str | None = None) -> None:

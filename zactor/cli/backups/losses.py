@@ -6,16 +6,16 @@ import shlex
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import Corrupt, UserError
-from zactor.home.folders import Home
 from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.minorities import needed
 from zactor.launchers.backup.transfer import files_at
-from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateJob, StateSurvey
 from zactor.launchers.state.memory import StatePlace, read_memory
+from zactor.live.home.folders import Home
 from zactor.topology.model import Topology, is_like
-from zactor.values.text import Say
+from zactor.values.texts.text import Say
 
 
 def check_losses(

@@ -6,16 +6,16 @@ from collections import deque
 from pathlib import Path
 
 from zactor.cli.backups.losses import are_unrelated
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import Corrupt, UserError
-from zactor.home.folders import Home
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, read_save
 from zactor.launchers.backup.forms import PurgeLists, has_shards, sharded_saves
-from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateSurvey, states_in
+from zactor.live.home.folders import Home
 from zactor.topology.model import Topology, node_name
 from zactor.topology.statekinds import KEYED
-from zactor.values.text import Say
+from zactor.values.texts.text import Say
 
 _FROM_A_SAVE = "name the newest backup with --purges SAVE"
 _BEGAN_ANEW = "has started from an empty state, and does not continue the restored backup"

@@ -17,20 +17,20 @@ from zactor.cli.backups.purges import all_purges, purges_in_later_save, purges_o
 from zactor.cli.commands.topology import confirm_removal
 from zactor.cli.common import DEFAULT_FILE, say
 from zactor.cli.takeover import free_hosts
-from zactor.home.folders import CLUSTER, Home, command_name, home_of, make_folder
+from zactor.deploys.releases.dropped import consents_of
+from zactor.deploys.releases.store import FAILED, ReleaseStore, is_same, release_before
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, counted, kinds_of, moment_of, read_save
 from zactor.launchers.backup.forms import GivenSave, check_kinds, given_save, has_shards, memory_of, sharded_saves
 from zactor.launchers.backup.hold import can_be_held, is_held, note_hold
 from zactor.launchers.backup.transfer import ReplaceableState, places_of, targets
-from zactor.launchers.releases.dropped import consents_of
-from zactor.launchers.releases.store import FAILED, ReleaseStore, is_same, release_before
 from zactor.launchers.state.memory import forget, write_memory
+from zactor.live.home.folders import CLUSTER, Home, command_name, home_of, make_folder
 from zactor.storage.atomic import write_whole
 from zactor.storage.setbacks import SETBACK, Setback
 from zactor.storage.statefolder import DURABLE, REHEARSAL, STATE_NOTE
 from zactor.topology.model import Topology, node_name
-from zactor.values.phrases import plural
-from zactor.values.text import shown
+from zactor.values.texts.phrases import plural
+from zactor.values.texts.text import shown
 
 _UNITS_S = {"day": 86_400, "hour": 3600, "minute": 60, "second": 1}
 

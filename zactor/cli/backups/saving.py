@@ -15,8 +15,10 @@ from msgspec.structs import replace
 
 from zactor.cli.common import FAILED, say
 from zactor.cli.takeover import free_hosts, instances_in
+from zactor.deploys.releases.dropped import consents_of
+from zactor.deploys.releases.store import ReleaseStore
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import UserError
-from zactor.home.folders import CLUSTER, Home
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, SaveWriter, counted, head_of, new_save, note_save
 from zactor.launchers.backup.forms import has_shards, sharded_saves
@@ -24,16 +26,14 @@ from zactor.launchers.backup.minorities import needed
 from zactor.launchers.backup.tarstream import TarSaveWriter
 from zactor.launchers.backup.transfer import Source, sources
 from zactor.launchers.backup.verifying import StateVerifier
-from zactor.launchers.changes import listing
 from zactor.launchers.control import IsThere, with_image
-from zactor.launchers.releases.dropped import consents_of
-from zactor.launchers.releases.store import ReleaseStore
 from zactor.launchers.state.files import states_in
 from zactor.launchers.state.memory import StateMemory, read_memory
-from zactor.live.cow_snapshot import SizedPieces
+from zactor.live.home.folders import CLUSTER, Home
+from zactor.live.state.cow_snapshot import SizedPieces
 from zactor.storage.statefolder import DURABLE
 from zactor.topology.model import Topology
-from zactor.values.urls import is_url, masked
+from zactor.values.secrets.urls import is_url, masked
 
 LOST_S = 1.0
 """Seconds to wait, after a file of the image is missing, for the launcher to report that the image is lost."""

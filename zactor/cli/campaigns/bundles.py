@@ -9,12 +9,12 @@ import msgspec
 
 from zactor.cli.campaigns.seeds import name_of
 from zactor.cli.campaigns.summary import reason_of
-from zactor.home.folders import command_name, home_of, make_folder
-from zactor.sim.bundle import Bundle
+from zactor.live.home.folders import command_name, home_of, make_folder
+from zactor.sim.results.bundle import Bundle
+from zactor.sim.results.shrink import is_same_failure
 from zactor.sim.runner import SeedPlan, SeedResult
-from zactor.sim.shrink import is_same_failure
 from zactor.topology.model import Topology
-from zactor.values.text import shown
+from zactor.values.texts.text import shown
 from zactor.version import VERSION
 
 FAILURES = ("violation", "stuck")

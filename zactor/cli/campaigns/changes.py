@@ -16,21 +16,21 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from zactor.cli.change_texts import InputTexts
 from zactor.cli.commands.replay import watch_replay
 from zactor.cli.commands.runs import recordings_of
 from zactor.cli.common import OK, say
+from zactor.cli.output.change_texts import InputTexts
+from zactor.cli.output.sim_log import printing_log
 from zactor.cli.replaycode import instances_of
-from zactor.cli.sim_log import printing_log
-from zactor.debug import capture
-from zactor.debug.capture.listeners import InTurns
-from zactor.debug.change_texts import LINE_LENGTH_MAX, attribute_of, change_texts
-from zactor.debug.changes import Change
-from zactor.debug.snapshot_texts import value_text
-from zactor.debug.snapshots import Field
-from zactor.debug.watch import ChangeWatch, WatchedInput
+from zactor.debug.changes.change_texts import LINE_LENGTH_MAX, attribute_of, change_texts
+from zactor.debug.changes.changes import Change
+from zactor.debug.changes.snapshot_texts import value_text
+from zactor.debug.changes.snapshots import Field
+from zactor.debug.replays.watch import ChangeWatch, WatchedInput
 from zactor.errors import UserError
-from zactor.home.folders import command_name
+from zactor.live.home.folders import command_name
+from zactor.logs import capture
+from zactor.logs.capture.listeners import InTurns
 from zactor.message import format_id
 from zactor.recording.entities import OPENED
 from zactor.recording.file import ACTOR, INPUT, INPUT_TAG, KIND, read
@@ -43,8 +43,8 @@ from zactor.trials.causes import ActorInput
 from zactor.trials.rare_changes import ChangeRarity
 from zactor.trials.recorded_sim import run_recorded
 from zactor.trials.story import WIDTH_MAX
-from zactor.values.phrases import counted, shortened
-from zactor.values.text import one_line, shown
+from zactor.values.texts.phrases import counted, shortened
+from zactor.values.texts.text import one_line, shown
 
 ACTORS_MAX = 5
 """The most actors whose last changes follow a broken invariant. Each costs a replay."""

@@ -23,19 +23,19 @@ from zactor.cli.campaigns.progress import clear_progress, show_progress
 from zactor.cli.campaigns.seeds import name_of
 from zactor.cli.campaigns.summary import line_of, reason_of
 from zactor.cli.common import FAILED, OK, STANDARD, VIOLATION, print_json, say
-from zactor.cli.sim_log import printing_log
-from zactor.home.folders import command_name
+from zactor.cli.output.sim_log import printing_log
+from zactor.live.home.folders import command_name
 from zactor.sim import runner
-from zactor.sim.bundle import FORMAT, Bundle
 from zactor.sim.heap import SECOND_NS
+from zactor.sim.results.bundle import FORMAT, Bundle
+from zactor.sim.results.shrink import Shrunk, is_same_failure, shrink
 from zactor.sim.runner import SeedPlan, SeedResult
-from zactor.sim.shrink import Shrunk, is_same_failure, shrink
 from zactor.topology.model import Topology
 from zactor.trials.causes import examine, located
 from zactor.trials.recorded_sim import note_place, run_recorded
 from zactor.trials.story import story_of
-from zactor.values.phrases import counted
-from zactor.values.text import shown
+from zactor.values.texts.phrases import counted
+from zactor.values.texts.text import shown
 from zactor.version import VERSION
 
 AGAIN = "-again"

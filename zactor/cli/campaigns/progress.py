@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import sys
 
-from zactor.values.terminal_guard import redraw_line
+from zactor.values.texts.terminal_guard import redraw_line
 
 
 def show_progress(text: str) -> None:

@@ -20,21 +20,21 @@ from typing import NamedTuple
 
 import msgspec
 
-from zactor.debug import capture
-from zactor.debug.capture.listeners import InTurns
 from zactor.errors import UserError
-from zactor.plugins.apart import quietly
+from zactor.logs import capture
+from zactor.logs.capture.listeners import InTurns
 from zactor.sim import runner
+from zactor.sim.guards.spinning import SPIN_WARNINGS
 from zactor.sim.heap import START_NS
+from zactor.sim.results.tally import Tally
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.search.seed import search
 from zactor.sim.search.storm import CuePair
-from zactor.sim.spinning import SPIN_WARNINGS
-from zactor.sim.tally import Tally
 from zactor.sim.world import Log
 from zactor.system.own_process import die_with_parent
 from zactor.topology.loading import GivenTopology
 from zactor.topology.model import Topology
+from zactor.topology.plugins.apart import quietly
 from zactor.trials.causes import located
 from zactor.trials.coverage import CodeCoverage, covering
 from zactor.trials.recorded_sim import run_recorded

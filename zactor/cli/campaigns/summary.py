@@ -9,15 +9,15 @@ from pathlib import Path
 from zactor.account.troubles import Trouble
 from zactor.cli.campaigns.unexplained import trouble_lines, verdict_text
 from zactor.sim import runner
-from zactor.sim.failure import FailurePlace
 from zactor.sim.heap import SECOND_NS
+from zactor.sim.results.failure import FailurePlace
+from zactor.sim.results.tally import DigitHistogram, Tally
 from zactor.sim.runner import SeedResult
 from zactor.sim.search.novelty import Novelty
-from zactor.sim.tally import DigitHistogram, Tally
 from zactor.trials.coverage import CodeCoverage, HandlerPlace
 from zactor.units import format_duration
-from zactor.values.phrases import counted, plural
-from zactor.values.text import one_line, shown
+from zactor.values.texts.phrases import counted, plural
+from zactor.values.texts.text import one_line, shown
 
 
 def line_of(result: SeedResult, troubles: Iterable[Trouble] | None = None) -> str:

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from zactor.account.expectations import Expectations
 from zactor.account.troubles import KINDS_MAX, Trouble
+from zactor.sim.results.seen import UNEXPLAINED
 from zactor.sim.runner import SeedResult
-from zactor.sim.seen import UNEXPLAINED
 from zactor.topology.trials import Trial
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 SHOWN_MAX = 20
 """The most kinds of trouble that a campaign prints. `--json` has the others, too."""

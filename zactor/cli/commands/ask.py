@@ -9,6 +9,8 @@ from typing import Annotated, Literal
 
 import typer
 
+from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.arguments.message_args import ExactOption
 from zactor.cli.asking import NodeAsker
 from zactor.cli.client import TopologyClient, with_client
 from zactor.cli.common import (
@@ -16,8 +18,6 @@ from zactor.cli.common import (
     TimeoutOption,
     seconds,
 )
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.message_args import ExactOption
 from zactor.kernel.queries.descriptions import ShownAnswer
 
 app = Commands()

@@ -29,14 +29,14 @@ from zactor.cli.common import (
     say,
     with_notices_said,
 )
-from zactor.home.folders import Home, command_name, file_of
 from zactor.launchers.processes import StartFailed
-from zactor.plugins.apart import quietly
+from zactor.live.home.folders import Home, command_name, file_of
 from zactor.sim import runner
-from zactor.sim.seen import UNEXPLAINED
+from zactor.sim.results.seen import UNEXPLAINED
 from zactor.topology.model import Topology, check_runs_live
+from zactor.topology.plugins.apart import quietly
 from zactor.trials.chaos import ChaosResult, ChaosTrial, on_a_copy
-from zactor.values.text import Say, shown
+from zactor.values.texts.text import Say, shown
 
 app = typer.Typer()
 

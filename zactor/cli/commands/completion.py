@@ -15,7 +15,7 @@ from typing import Annotated, Any, NamedTuple
 
 import typer
 
-from zactor.cli.typer_internals import is_option
+from zactor.cli.arguments.typer_internals import is_option
 from zactor.errors import UserError
 
 app = typer.Typer()
@@ -186,14 +186,14 @@ def _values(parameter: Any, line: CompletionLine) -> list[str]:
 # --- the candidates for each metavar
 def _running(line: CompletionLine) -> tuple[Any, Any]:
     """Return the home and the lock file of the topology that the line selects."""
-    from zactor.home.discovery import find_running
+    from zactor.live.home.discovery import find_running
 
     folder = line.get("DIR")
     return find_running(line.get("NAME|FILE"), None if folder is None else Path(folder), "-t")
 
 
 def _topologies(_line: CompletionLine) -> list[str]:
-    from zactor.home.discovery import running
+    from zactor.live.home.discovery import running
 
     return [home.name for home, _ in running()]
 
@@ -228,9 +228,9 @@ def _patterns(line: CompletionLine) -> list[str]:
 def _messages_of(line: CompletionLine) -> Mapping[str, Any]:
     import asyncio
 
-    from zactor.cli.message_args import messages_of
+    from zactor.cli.arguments.message_args import messages_of
     from zactor.kernel.queries.descriptions import described
-    from zactor.plugins.apart import ForeignCode, only_shipped
+    from zactor.topology.plugins.apart import ForeignCode, only_shipped
 
     node = line.get("NODE") or line.get("NODE:KEY") or ""
     instances = _instances(line)
@@ -262,8 +262,8 @@ def _runs(line: CompletionLine) -> list[str]:
 
 
 def _kinds(_line: CompletionLine) -> list[str]:
-    from zactor.plugins import registry
-    from zactor.plugins.apart import apart
+    from zactor.topology.plugins import registry
+    from zactor.topology.plugins.apart import apart
 
     return apart(registry.names)
 

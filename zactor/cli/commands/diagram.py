@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli import terminal
+from zactor.cli.arguments.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.cli.commands.trace import number_of, root_of
 from zactor.cli.common import (
     DirOption,
@@ -20,8 +20,8 @@ from zactor.cli.common import (
     UntilOption,
     say,
 )
-from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
-from zactor.cli.waterfall import screen_columns
+from zactor.cli.output import terminal
+from zactor.cli.output.waterfall import screen_columns
 from zactor.debug.request.folding import folded
 from zactor.debug.request.reading import read_request
 from zactor.debug.request.sentences import folds_text
@@ -67,7 +67,7 @@ def diagram(
     --until or -n, nothing is folded. Files and the other formats are always whole.
     """
     need_numpy()
-    from zactor.debug.diagram_steps import MESSAGES_MAX, steps_of, steps_of_request
+    from zactor.debug.display.diagram_steps import MESSAGES_MAX, steps_of, steps_of_request
     from zactor.view.diagram import FORMATS, as_text
 
     form = form or SUFFIXES.get(output.suffix if output else "", "text")

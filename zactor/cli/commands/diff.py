@@ -7,9 +7,9 @@ from typing import Annotated
 
 import typer
 
+from zactor.cli.arguments.run_args import need_numpy, place_of, read_run
 from zactor.cli.common import DIFFERS, OK, DirOption, JsonOption, TopologyOption, print_json
-from zactor.cli.run_args import need_numpy, place_of, read_run
-from zactor.values.text import harmless
+from zactor.values.texts.text import harmless
 
 app = typer.Typer()
 
@@ -31,7 +31,7 @@ def diff(
 ) -> int:
     """Show the first event in which two runs differ. The exit code is 4 if they differ."""
     need_numpy()
-    from zactor.debug.diff import first_difference
+    from zactor.debug.runs.diff import first_difference
 
     runs = [read_run(*place_of(word, topology, folder)) for word in (first, second)]
     found = first_difference(*runs)

@@ -29,18 +29,8 @@ import typer
 import zactor
 from zactor.cli.common import FAILED, DirOption, JsonOption, print_json, print_table
 from zactor.errors import UserError
-from zactor.home.folders import SOCKETS, Home, command_name, runtime_folder
+from zactor.live.home.folders import SOCKETS, Home, command_name, runtime_folder
 from zactor.live.net.openfiles import CROWDED, PER_CLIENT, PLENTY
-from zactor.plugins import registry
-from zactor.plugins.apart import apart
-from zactor.plugins.libraries import (
-    LIBRARIES,
-    install_command,
-    installed_version,
-    installer,
-    is_newer_than_tested,
-    lack_of,
-)
 from zactor.recording.file import RING_BYTES
 from zactor.recording.tape import not_compiled
 from zactor.system.files import OPEN_FILES_MAX, allocate, file_system_name
@@ -48,8 +38,18 @@ from zactor.system.machine import clock_sources
 from zactor.system.processes import own_processes
 from zactor.system.sockets import trouble_with_sockets
 from zactor.system.support import IS_LINUX, SYSTEM_NAME, require_linux_or_macos
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.apart import apart
+from zactor.topology.plugins.libraries import (
+    LIBRARIES,
+    install_command,
+    installed_version,
+    installer,
+    is_newer_than_tested,
+    lack_of,
+)
 from zactor.units import format_size
-from zactor.values.text import shown
+from zactor.values.texts.text import shown
 from zactor.version import VERSION
 
 app = typer.Typer()

@@ -17,6 +17,7 @@ import typer
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
+from zactor.cli.arguments.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.cli.commands.topology import FileArgument
 from zactor.cli.common import (
     DEFAULT_FILE,
@@ -36,10 +37,9 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.cli.exportfiles import OBJECT_KINDS, ManifestFiles, advice_on_leftovers, names_of, write_all
-from zactor.cli.run_args import need_numpy, place_of, read_run, times_of, write_pieces
+from zactor.deploys.checks.state_checks import state_checks
+from zactor.deploys.rollout.changes import is_named
 from zactor.errors import UserError
-from zactor.home import client_keys
-from zactor.home.folders import make_folder, run_id_after
 from zactor.kubernetes.checks import advice_on_image, going_instances, of_quorums, problems, why_not_drained
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
@@ -50,17 +50,17 @@ from zactor.kubernetes.witnesses import released
 from zactor.launchers import systemd as units
 from zactor.launchers.backup.places import check_packages
 from zactor.launchers.backup.schedule import SaveUnits, schedule_of
-from zactor.launchers.changes import is_named
 from zactor.launchers.remote.shipping import check_hosts
 from zactor.launchers.state.exports import SYSTEMD, check_export, remember_export
-from zactor.live.commandline import hide_overrides
+from zactor.live.home import client_keys
+from zactor.live.home.folders import make_folder, run_id_after
+from zactor.live.interpreter.commandline import hide_overrides
 from zactor.live.net.curve import new_secret
-from zactor.live.telemetry import missing_sdk
+from zactor.live.output.telemetry import missing_sdk
 from zactor.servers.http.tokens import is_token
 from zactor.topology.instances import workflows_in
 from zactor.topology.model import Topology
-from zactor.upgrades.state_checks import state_checks
-from zactor.values.text import shown
+from zactor.values.texts.text import shown
 from zactor.version import VERSION
 
 app = typer.Typer(no_args_is_help=True)

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 import typer
 
 from zactor.cli.apply import ask_launcher_of, exit_code, print_outcome
+from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import (
     DEFAULT_TIMEOUT,
@@ -25,13 +26,12 @@ from zactor.cli.common import (
     seconds,
     with_stops,
 )
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import Failure, UserError
-from zactor.home.folders import Home, command_name
 from zactor.launchers.backup.hold import DUE_WORK, ON_HOLD, DueWork, is_held
 from zactor.launchers.control import ReleaseHold
+from zactor.live.home.folders import Home, command_name
 from zactor.topology.model import NodeSpec, is_like
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 app = Commands(no_args_is_help=True)
 

@@ -26,10 +26,10 @@ from zactor.judges.sessions import GUARANTEES
 from zactor.judges.transactions.isolation import ISOLATION_LEVELS
 from zactor.judges.transactions.lists import ListAppendModel
 from zactor.judges.verdict import Verdict, lines
-from zactor.live.collector import uncollected
-from zactor.plugins import registry
-from zactor.plugins.apart import quietly
-from zactor.values.text import decode_text, lines_of
+from zactor.live.interpreter.collector import uncollected
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.apart import quietly
+from zactor.values.texts.text import decode_text, lines_of
 
 app = typer.Typer()
 

@@ -13,6 +13,7 @@ from typing import Annotated, NamedTuple, get_args
 import msgspec
 import typer
 
+from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.commands.topology import stopped_topology
 from zactor.cli.common import (
     FAILED,
@@ -25,19 +26,18 @@ from zactor.cli.common import (
     print_table,
     say,
 )
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
-from zactor.home import client_keys
-from zactor.home.address_books import BOOK
-from zactor.home.folders import KEY_SUFFIX, Home, NotRunning, command_name
 from zactor.kernel.connections.rights import RIGHTS, Right, Rights
 from zactor.launchers.control import Admit, RevokeRequest, ask_launcher
+from zactor.live.home import client_keys
+from zactor.live.home.address_books import BOOK
+from zactor.live.home.folders import KEY_SUFFIX, Home, NotRunning, command_name
 from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book
-from zactor.plugins.apart import apart
 from zactor.servers.http.tokens import hash_of_token, is_token, new_token
 from zactor.topology.model import NAME_LENGTH_MAX, Topology, node_name
-from zactor.values.text import shown
+from zactor.topology.plugins.apart import apart
+from zactor.values.texts.text import shown
 
 app = Commands()
 
@@ -87,7 +87,7 @@ def new(
     The rights `ask` and `tell` also allow changes to a key-value store or a file system. A key with `--may read` can
     only read and watch them.
     """
-    from zactor.home.keyfile import KeyFile
+    from zactor.live.home.keyfile import KeyFile
 
     if token:
         place = _find(*flags)
@@ -353,7 +353,7 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
 
 def _behind(topology: Topology, rights: Rights) -> dict[str, dict[str, tuple[str, ...]]]:
     """Return the kinds to which a client's nodes forward messages, so that `ask` with the key knows their messages."""
-    from zactor.cli.message_args import kinds_behind
+    from zactor.cli.arguments.message_args import kinds_behind
     from zactor.topology.instances import kinds_in
 
     kinds_in(topology.processes)

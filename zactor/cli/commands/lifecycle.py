@@ -11,6 +11,7 @@ import typer
 from msgspec.structs import replace
 
 from zactor.cli.apply import ask_launcher_of, exit_code, print_outcome
+from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.common import (
     DEFAULT_TIMEOUT,
     StopTimeoutOption,
@@ -26,23 +27,22 @@ from zactor.cli.deploys.plan import RESTART, RESTART_CHANGED, START, PlannedChan
 from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.time_limit import time_limit
 from zactor.clients.addresses import node_of
+from zactor.deploys.checks.deploy_steps import DeployStep
+from zactor.deploys.checks.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, how_to_load, survey_code
+from zactor.deploys.code import kept_code
+from zactor.deploys.releases.gathering import PresentCode, present_code
+from zactor.deploys.rollout.changes import NodeChange, listing
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, LockFile, command_name
 from zactor.launchers.backup.hold import check_not_held
-from zactor.launchers.changes import NodeChange, listing
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.releases.gathering import PresentCode, present_code
-from zactor.plugins import kept_code
-from zactor.plugins.apart import apart
+from zactor.live.home.folders import Home, LockFile, command_name
 from zactor.topology.model import Process, Topology
 from zactor.topology.placement import is_inline
-from zactor.upgrades.deploy_steps import DeployStep
-from zactor.upgrades.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, how_to_load, survey_code
-from zactor.values.text import harmless, one_line
+from zactor.topology.plugins.apart import apart
+from zactor.values.texts.text import harmless, one_line
 
 app = Commands()
 

@@ -17,6 +17,7 @@ from typing import Annotated
 import msgspec
 import typer
 
+from zactor.cli.arguments.selection import RunTimes, TimeSpan, warn_of_unknown_node
 from zactor.cli.commands.runs import fetch_hosts, home_and_run
 from zactor.cli.common import (
     DirOption,
@@ -29,22 +30,21 @@ from zactor.cli.common import (
     print_json,
     say,
 )
-from zactor.cli.gaps import say_holes, say_missed, say_starts
-from zactor.cli.selection import RunTimes, TimeSpan, warn_of_unknown_node
-from zactor.cli.terminal import has_colours
-from zactor.debug.coverage import log_starts
-from zactor.debug.event_text import HIDDEN, node_of, text_of
-from zactor.debug.runlog import Event, RunLog, begin_before, stamp_of, time_ns
-from zactor.debug.where import WhereCondition, check_fields, paths_in
+from zactor.cli.output.gaps import say_holes, say_missed, say_starts
+from zactor.cli.output.terminal import has_colours
+from zactor.debug.runs.coverage import log_starts
 from zactor.errors import UserError
-from zactor.home.folders import Home, command_name
 from zactor.kernel.events import LEVELS
+from zactor.live.home.folders import Home, command_name
+from zactor.logs.reading.event_text import HIDDEN, node_of, text_of
+from zactor.logs.reading.runlog import Event, RunLog, begin_before, stamp_of, time_ns
+from zactor.logs.reading.where import WhereCondition, check_fields, paths_in
 from zactor.message import parse_id
+from zactor.telemetry.w3c import trace_id_in
 from zactor.topology.model import is_like
-from zactor.tracing.w3c import trace_id_in
-from zactor.values.phrases import plural
-from zactor.values.terminal_guard import unguarded
-from zactor.values.text import did_you_mean
+from zactor.values.texts.phrases import plural
+from zactor.values.texts.terminal_guard import unguarded
+from zactor.values.texts.text import did_you_mean
 
 app = typer.Typer()
 
@@ -362,7 +362,7 @@ class _TraceFilter:
     """Selects the events of `--trace`, and counts the other events of the same request."""
 
     def __init__(self, where: Path, number: int) -> None:
-        from zactor.debug.requests import RequestMessages  # slow to import
+        from zactor.debug.runs.requests import RequestMessages  # slow to import
 
         self._request = RequestMessages(where, number)
         self._beside = 0

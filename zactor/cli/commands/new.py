@@ -20,12 +20,12 @@ from zactor.cli.main import stand_ins
 from zactor.cli.system_copies import SYSTEMS, copy_of, fill
 from zactor.cli.time_limit import time_limit
 from zactor.errors import UserError
-from zactor.home.folders import command_name
-from zactor.plugins import registry
-from zactor.plugins.apart import apart
-from zactor.plugins.libraries import LIBRARIES, installer, lack_of
+from zactor.live.home.folders import command_name
 from zactor.topology.model import file_and_class
-from zactor.values.text import did_you_mean, shown
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.apart import apart
+from zactor.topology.plugins.libraries import LIBRARIES, installer, lack_of
+from zactor.values.texts.text import did_you_mean, shown
 
 app = typer.Typer()
 

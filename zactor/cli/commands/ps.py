@@ -10,21 +10,21 @@ from typing import Annotated, Literal
 
 import typer
 
-from zactor.cli import terminal
 from zactor.cli.client import TopologyClient, with_client
 from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, lost_line, print_json, print_table, say
 from zactor.cli.node_reports import SHARD_REPORTS
+from zactor.cli.output import terminal
 from zactor.clients.addresses import node_of
 from zactor.clients.node_states import NodeRow, reports_in, states
 from zactor.errors import Forbidden, UserError
-from zactor.home.folders import command_name
 from zactor.kernel.addresses import parse_address, shard_of
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
 from zactor.kernel.formats.reports import LimitCounts, MessageBooks, PauseReport, ProcessInspection
 from zactor.live.book import Book
+from zactor.live.home.folders import command_name
 from zactor.topology.model import is_like
-from zactor.values.phrases import shortened
-from zactor.values.text import harmless, one_line
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.text import harmless, one_line
 
 app = typer.Typer()
 

@@ -15,10 +15,11 @@ import msgspec
 import typer
 
 from zactor.cli import hash_seed
+from zactor.cli.arguments.selection import note_of
 from zactor.cli.commands.logs import show_event
 from zactor.cli.commands.runs import recordings_of, run_folder, trace_command
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, RunOption, TopologyOption, say
-from zactor.cli.replay_changes import ChangeReport, ChangesWanted
+from zactor.cli.output.replay_changes import ChangeReport, ChangesWanted
 from zactor.cli.replay_crashes import crashes_in, is_fatal, say_crash
 from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.replaying import (
@@ -38,27 +39,26 @@ from zactor.cli.replaying import (
     say_start,
     show_what_if,
 )
-from zactor.cli.selection import note_of
-from zactor.debug.alone import OnLog
-from zactor.debug.log_fields import LogFieldComparison
-from zactor.debug.outcome import ReplayOutcome
-from zactor.debug.replay import NO_MESSAGE, Replay
-from zactor.debug.runlog import RunLog
-from zactor.debug.watch import ChangeWatch, WatchedInput
-from zactor.debug.whatif import WhatIf
+from zactor.debug.replays.alone import OnLog
+from zactor.debug.replays.log_fields import LogFieldComparison
+from zactor.debug.replays.outcome import ReplayOutcome
+from zactor.debug.replays.replay import NO_MESSAGE, Replay
+from zactor.debug.replays.watch import ChangeWatch, WatchedInput
+from zactor.debug.replays.whatif import WhatIf
 from zactor.errors import UserError
-from zactor.home.folders import Home, command_name
 from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
-from zactor.live.arguments import taken_arguments
-from zactor.live.logs import as_logged
+from zactor.live.home.folders import Home, command_name
+from zactor.live.interpreter.arguments import taken_arguments
+from zactor.live.output.logs import as_logged
+from zactor.logs.reading.runlog import RunLog
 from zactor.message import check_key, format_id, parse_id
 from zactor.recording.file import HEAD_INCARNATION, NothingRecorded, read
 from zactor.recording.firstfailure import mark_seen
 from zactor.sim.bounds import tiny
-from zactor.sim.escapes import SimulationEscape
+from zactor.sim.guards.escapes import SimulationEscape
 from zactor.topology.model import Instance
-from zactor.values.text import did_you_mean, harmless, one_line
+from zactor.values.texts.text import did_you_mean, harmless, one_line
 
 app = typer.Typer()
 

@@ -13,6 +13,8 @@ from typing import Annotated
 import msgspec
 import typer
 
+from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.arguments.selection import began_ns
 from zactor.cli.common import (
     DEFAULT_FILE,
     DirOption,
@@ -25,10 +27,8 @@ from zactor.cli.common import (
     print_table,
     say,
 )
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.selection import began_ns
 from zactor.errors import UserError
-from zactor.home.folders import REMOVED, Home, NotRunning, command_name
+from zactor.live.home.folders import REMOVED, Home, NotRunning, command_name
 from zactor.recording.file import read
 from zactor.topology.model import Topology
 from zactor.units import format_duration, format_size

@@ -12,24 +12,24 @@ from typing import Annotated
 
 import typer
 
+from zactor.cli.arguments.invocation import CURRENT
 from zactor.cli.backups.checking import check_save
 from zactor.cli.backups.restoring import restore_state
 from zactor.cli.backups.saving import save_state
 from zactor.cli.commands.topology import stopped_topology
 from zactor.cli.common import DEFAULT_FILE, DirOption, TopologyOption, find_running, home_for, say
-from zactor.cli.invocation import CURRENT
+from zactor.deploys.releases.store import ReleaseStore
 from zactor.errors import UserError
-from zactor.home.folders import AlreadyRunning, Home, NotRunning
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import has_state, read_save
-from zactor.launchers.releases.store import ReleaseStore
 from zactor.launchers.state.memory import MEMORY
-from zactor.live.commandline import hide_secrets_of_urls
+from zactor.live.home.folders import AlreadyRunning, Home, NotRunning
+from zactor.live.interpreter.commandline import hide_secrets_of_urls
 from zactor.topology.hosts import off_hosts
 from zactor.topology.model import Topology
 from zactor.topology.values import is_name
-from zactor.values.text import shown
-from zactor.values.urls import is_misspelled_url, is_url
+from zactor.values.secrets.urls import is_misspelled_url, is_url
+from zactor.values.texts.text import shown
 
 app = typer.Typer()
 

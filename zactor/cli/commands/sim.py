@@ -35,17 +35,17 @@ from zactor.cli.common import (
     seconds,
     with_notices_said,
 )
-from zactor.cli.sim_log import printing_log
-from zactor.debug import capture
-from zactor.debug.capture.listeners import InTurns
+from zactor.cli.output.sim_log import printing_log
 from zactor.errors import UserError
-from zactor.plugins.apart import quietly
+from zactor.logs import capture
+from zactor.logs.capture.listeners import InTurns
 from zactor.sim import runner
-from zactor.sim.bundle import is_bundle, read_bundle
+from zactor.sim.results.bundle import is_bundle, read_bundle
 from zactor.system.own_process import usable_cores
 from zactor.topology.environment import shared
 from zactor.topology.model import Topology
-from zactor.values.phrases import counted
+from zactor.topology.plugins.apart import quietly
+from zactor.values.texts.phrases import counted
 
 app = typer.Typer()
 

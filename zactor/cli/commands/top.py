@@ -22,9 +22,9 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zactor.cli import terminal
 from zactor.cli.client import TopologyClient, with_client
 from zactor.cli.common import DirOption, JsonOption, NodeOption, TopologyOption, print_json, print_table, seconds
+from zactor.cli.output import terminal
 from zactor.clients.node_states import NodeRow, actor_in, reports_in, states
 from zactor.errors import UserError
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
@@ -32,8 +32,8 @@ from zactor.kernel.formats.reports import ActorReport, HistogramReport, Measures
 from zactor.kernel.metrics import quantile
 from zactor.system.terminal import takes_escapes
 from zactor.topology.model import is_like
-from zactor.values.terminal_guard import unguarded
-from zactor.values.text import harmless
+from zactor.values.texts.terminal_guard import unguarded
+from zactor.values.texts.text import harmless
 
 app = typer.Typer()
 

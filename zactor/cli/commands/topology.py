@@ -47,8 +47,8 @@ from zactor.cli.common import (
 )
 from zactor.cli.time_limit import left_s, time_limit
 from zactor.errors import UserError
-from zactor.home.discovery import require_files, running, where_rehearsal_is
-from zactor.home.folders import (
+from zactor.live.home.discovery import require_files, running, where_rehearsal_is
+from zactor.live.home.folders import (
     FolderRemoved,
     Home,
     LockFile,
@@ -58,13 +58,13 @@ from zactor.home.folders import (
     command_name,
     make_folder,
 )
-from zactor.live.collector import uncollected
+from zactor.live.interpreter.collector import uncollected
 from zactor.system.support import CAN_FORK, require_hosts
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
 from zactor.topology.model import Topology, check_runs_live
-from zactor.values.phrases import counted, plural
-from zactor.values.text import shown
+from zactor.values.texts.phrases import counted, plural
+from zactor.values.texts.text import shown
 
 if TYPE_CHECKING:
     from zactor.cli.deploys.arguments import UpFlags
@@ -457,7 +457,7 @@ def _stopped(home: Home, lock: LockFile, patience_s: float) -> bool:
 
 def _wait_until_released(home: Home, lock: LockFile, patience_s: float) -> bool:
     """Wait until no launcher holds a topology's lock. Returns False after `patience_s` without progress."""
-    from zactor.cli.stop_progress import StopProgress
+    from zactor.cli.output.stop_progress import StopProgress
 
     progress = StopProgress(home, lock)
     deadline_s = time.monotonic() + patience_s
@@ -490,9 +490,9 @@ def confirm_removal(home: Home, *, yes: bool) -> None:
 
 
 def _delete_state(home: Home) -> None:
-    from zactor.home.scratch import remove_abandoned
     from zactor.launchers.state.custodian import erase_on_hosts
     from zactor.launchers.state.memory import forget
+    from zactor.live.home.scratch import remove_abandoned
     from zactor.storage.atomic import write_whole
     from zactor.storage.statefolder import REHEARSAL
 
@@ -593,14 +593,14 @@ def graph(
 
 def _check_libraries(topology: Topology, *, is_inline: bool, is_watched: bool) -> None:
     """Raise `UserError` if a library that the topology needs is missing or too old on this computer."""
-    from zactor.plugins.libraries import EXTRA_OF_KIND, require_libraries
+    from zactor.topology.plugins.libraries import EXTRA_OF_KIND, require_libraries
 
     require_libraries(topology.name, modules=("zmq", "watchfiles") if is_watched else ("zmq",))
     for node in topology.nodes.values():
         if node.kind in EXTRA_OF_KIND and (is_inline or not topology.hosts):
             require_libraries(node.name, EXTRA_OF_KIND[node.kind])
     if is_inline or not topology.hosts:
-        from zactor.live.telemetry import missing_sdk
+        from zactor.live.output.telemetry import missing_sdk
 
         warnings = [missing_sdk(topology.name, each.environment) for each in topology.processes]
         if warning := next(filter(None, warnings), ""):
@@ -618,7 +618,7 @@ def check_file_on_hosts(topology: Topology) -> None:
 
 def _check_determinism(topology: Topology) -> None:
     """Print each place where a kind reads clocks, randomness or files past its context. Exit with 1 if there is any."""
-    from zactor.plugins.apart import apart
+    from zactor.topology.plugins.apart import apart
 
     found = apart(_escapes, topology)
     for each in found:
@@ -629,7 +629,7 @@ def _check_determinism(topology: Topology) -> None:
 
 
 def _escapes(topology: Topology) -> list[Diagnostic]:
-    from zactor.sim.determinism import escapes_of
+    from zactor.sim.guards.determinism import escapes_of
     from zactor.topology.instances import kinds_in
 
     kinds_in(topology.processes)

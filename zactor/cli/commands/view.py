@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
+from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.arguments.run_args import need_numpy, place_of, times_of, write_pieces
 from zactor.cli.commands.runs import fetch_hosts, running_home
 from zactor.cli.common import INTERRUPTED, OK, SinceOption, UntilOption, catch_signals, say
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.run_args import need_numpy, place_of, times_of, write_pieces
 from zactor.errors import UserError, ZactorError
-from zactor.home.folders import Home, command_name
+from zactor.live.home.folders import Home, command_name
 from zactor.system.machine import has_screen
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 from zactor.view.pages import PageReader, runs_page
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ class _ViewedRun:
 
     def read(self) -> Parts:
         """Read the run's files as they are now, and return the data of the page."""
-        from zactor.debug.run import RunFolder
+        from zactor.debug.runs.run import RunFolder
         from zactor.view.parts import Parts
 
         is_running = self.is_live()

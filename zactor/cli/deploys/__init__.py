@@ -1,1 +1,1 @@
-"""Releases in the commands `up`, `restart`, `start`, `runs` and `ps`. `zactor/upgrades/README.md` has the design."""
+"""Releases in the commands `up`, `restart`, `start`, `runs` and `ps`. `zactor/deploys/README.md` has the design."""

@@ -14,16 +14,16 @@ from zactor.cli.common import DEFAULT_FILE, STANDARD, find_running, given_file, 
 from zactor.cli.deploys.returning import check_field_names
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.time_limit import time_limit
+from zactor.deploys.code import kept_code
+from zactor.deploys.releases.gathering import QUIET_NS, present_code
+from zactor.deploys.releases.running import checksum_of_file
+from zactor.deploys.releases.store import ACCEPTED, FOLDER, ReleaseStore
 from zactor.errors import UserError
-from zactor.home.folders import Home, NotRunning, chosen_folder, file_of, home_of
-from zactor.launchers.releases.gathering import QUIET_NS, present_code
-from zactor.launchers.releases.running import checksum_of_file
-from zactor.launchers.releases.store import ACCEPTED, FOLDER, ReleaseStore
 from zactor.launchers.state.memory import Consent
-from zactor.plugins import kept_code
+from zactor.live.home.folders import Home, NotRunning, chosen_folder, file_of, home_of
 from zactor.topology.model import Topology, file_and_class, with_code
 from zactor.topology.placement import is_inline
-from zactor.values.text import shown
+from zactor.values.texts.text import shown
 
 if TYPE_CHECKING:
     from zactor.topology.loading import GivenTopology

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.returning import check_leftovers
 from zactor.cli.deploys.wanted import WantedRelease
+from zactor.deploys.checks.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, survey_code
+from zactor.deploys.releases.dropped import with_dropped
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import Refused, UserError
-from zactor.home.folders import command_name
-from zactor.launchers.changes import listing
-from zactor.launchers.releases.dropped import with_dropped
 from zactor.launchers.state.memory import Consent
+from zactor.live.home.folders import command_name
 from zactor.topology.model import Process, Reload, Topology
 from zactor.topology.placement import staying
-from zactor.upgrades.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, survey_code
 
 
 @dataclass

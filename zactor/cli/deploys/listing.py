@@ -7,15 +7,15 @@ import time
 from collections.abc import Iterator, Mapping
 
 from zactor.cli.common import print_json, print_table, say
-from zactor.home.folders import Home, command_name
+from zactor.deploys.checks.reported_files import changed_files_of
+from zactor.deploys.code import kept_code
+from zactor.deploys.code.kept_code import DamagedCode
+from zactor.deploys.releases.running import checksum_of_file
+from zactor.deploys.releases.store import DONE, IN_PROGRESS, Release, ReleaseStore, way_on
+from zactor.deploys.rollout.changes import listing
 from zactor.kernel.formats.reports import CodeReport
-from zactor.launchers.changes import listing
-from zactor.launchers.releases.running import checksum_of_file
-from zactor.launchers.releases.store import DONE, IN_PROGRESS, Release, ReleaseStore, way_on
-from zactor.plugins import kept_code
-from zactor.plugins.kept_code import DamagedCode
+from zactor.live.home.folders import Home, command_name
 from zactor.topology.model import Topology
-from zactor.upgrades.reported_files import changed_files_of
 
 
 def show_releases(home: Home, *, as_json: bool) -> None:

@@ -7,11 +7,11 @@ from collections.abc import Collection, Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from zactor.deploys.checks.new_code import CodeSurvey, changed_processes
+from zactor.deploys.releases.dropped import with_dropped_of, without_revived
+from zactor.deploys.rollout.changes import NodeChange, listing
 from zactor.errors import UserError
-from zactor.launchers.changes import NodeChange, listing
-from zactor.launchers.releases.dropped import with_dropped_of, without_revived
 from zactor.topology.model import Process, Reload, Topology, with_code
-from zactor.upgrades.new_code import CodeSurvey, changed_processes
 
 
 def without_code(wanted: Topology) -> Topology:

@@ -14,17 +14,17 @@ from zactor.cli.common import OK, say
 from zactor.cli.deploys.plain_up import UpPlan, check_up, plan_up
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.wanted import WantedRelease
-from zactor.home.folders import Home, LockFile
-from zactor.launchers.changes import NodeChange, new
+from zactor.deploys.checks.new_code import new_code, survey_code
+from zactor.deploys.code import kept_code
+from zactor.deploys.rollout.changes import NodeChange, new
 from zactor.launchers.control import Apply, ChangePlan, Nodes
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
-from zactor.live.commandline import hide_overrides
-from zactor.plugins import kept_code
+from zactor.live.home.folders import Home, LockFile
+from zactor.live.interpreter.commandline import hide_overrides
 from zactor.topology.model import with_code
 from zactor.topology.placement import staying
-from zactor.upgrades.new_code import new_code, survey_code
-from zactor.values.text import harmless
+from zactor.values.texts.text import harmless
 
 
 def change_running(

@@ -11,12 +11,12 @@ from zactor.cli.deploys.partial import for_changes, without_code
 from zactor.cli.deploys.plan import UP, PlannedChange
 from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
 from zactor.cli.deploys.wanted import WantedRelease
-from zactor.launchers.changes import NodeChange
+from zactor.deploys.checks.new_code import CodeSurvey, new_code, survey_code
+from zactor.deploys.rollout.changes import NodeChange
 from zactor.launchers.control import ChangePlan
 from zactor.launchers.state.memory import Consent
 from zactor.topology.model import Topology
 from zactor.topology.placement import staying
-from zactor.upgrades.new_code import CodeSurvey, new_code, survey_code
 
 
 class UpPlan(NamedTuple):

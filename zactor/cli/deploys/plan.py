@@ -14,21 +14,21 @@ from typing import NamedTuple
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.deploys.returning import as_stored, check_return, is_return
 from zactor.cli.deploys.wanted import WantedRelease
+from zactor.deploys.checks import code_check
+from zactor.deploys.checks.code_check import NewCode
+from zactor.deploys.checks.deploy_steps import DeployStep, UnknownMessage, steps_of
+from zactor.deploys.checks.late_modules import late_syntax_errors, removed_modules
+from zactor.deploys.checks.new_code import CodeSurvey, changed_paths, remove_bytecode, syntax_errors
+from zactor.deploys.checks.state_checks import state_checks
+from zactor.deploys.rollout.changes import NodeChange, chosen, is_named, listing
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import NodeChange, chosen, is_named, listing
 from zactor.launchers.process_state import RequestOutcome
 from zactor.launchers.state.memory import NO_CONSENT, Consent
+from zactor.live.home.folders import Home, command_name
 from zactor.topology.facts import KindInterface
 from zactor.topology.groups import groups_of
 from zactor.topology.model import Topology, node_name
-from zactor.upgrades import code_check
-from zactor.upgrades.code_check import NewCode
-from zactor.upgrades.deploy_steps import DeployStep, UnknownMessage, steps_of
-from zactor.upgrades.late_modules import late_syntax_errors, removed_modules
-from zactor.upgrades.new_code import CodeSurvey, changed_paths, remove_bytecode, syntax_errors
-from zactor.upgrades.state_checks import state_checks
-from zactor.values.text import Say
+from zactor.values.texts.text import Say
 
 
 class CommandPart(NamedTuple):
@@ -194,7 +194,7 @@ class PlannedChange:
         names = [name for name in peers if not is_named(wanted, node_name(name), self.consent.discard)]
         if not names:
             return
-        from zactor.upgrades.machine_check import check_machines  # slow to import
+        from zactor.deploys.checks.machine_check import check_machines  # slow to import
 
         home = self.command.home
         for topology in self.wanted.by_code(names):

@@ -7,16 +7,16 @@ from collections.abc import Collection, Iterator
 
 from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.time_limit import if_late
+from zactor.deploys.releases.kept_topology import changed_secrets
+from zactor.deploys.releases.running import writing
+from zactor.deploys.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, way_on
+from zactor.deploys.rollout.halts import Halts
 from zactor.errors import UserError
-from zactor.home.folders import Home, LockFile
 from zactor.launchers.control import UseCode, ask_launcher
-from zactor.launchers.halts import Halts
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.releases.kept_topology import changed_secrets
-from zactor.launchers.releases.running import writing
-from zactor.launchers.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, way_on
+from zactor.live.home.folders import Home, LockFile
 from zactor.topology.model import Topology, keeps_code
-from zactor.values.text import Say
+from zactor.values.texts.text import Say
 
 
 class ReleaseCommand:

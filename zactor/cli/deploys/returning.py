@@ -10,16 +10,16 @@ from fnmatch import fnmatchcase
 from msgspec.structs import replace
 
 from zactor.cli.deploys.wanted import WantedRelease, known_instances
+from zactor.deploys.checks.state_checks import ReturnVerdict, state_checks
+from zactor.deploys.releases.store import DONE, ReleaseStore
+from zactor.deploys.rollout.changes import is_named
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import is_named
-from zactor.launchers.releases.store import DONE, ReleaseStore
 from zactor.launchers.state.memory import Consent, StateMemory, read_memory
+from zactor.live.home.folders import Home, command_name
 from zactor.topology.model import node_name
 from zactor.topology.resizes import placed, predecessors
-from zactor.upgrades.state_checks import ReturnVerdict, state_checks
-from zactor.values.droppable_fields import owner_in
-from zactor.values.text import Say
+from zactor.values.storing.droppable_fields import owner_in
+from zactor.values.texts.text import Say
 
 _FIELD = re.compile(r"\w+\.\w+")
 

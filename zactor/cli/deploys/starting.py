@@ -15,18 +15,18 @@ from zactor.cli.deploys.returning import (
     is_return,
 )
 from zactor.cli.deploys.wanted import WantedRelease
-from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import NodeChange, is_named
-from zactor.launchers.releases.dropped import with_dropped, with_dropped_of
-from zactor.launchers.releases.gathering import PresentCode, present_code
-from zactor.launchers.releases.kept_topology import changed_secrets
-from zactor.launchers.releases.running import LaunchRelease
-from zactor.launchers.releases.store import DONE, ReleaseStore, way_on
+from zactor.deploys.releases.dropped import with_dropped, with_dropped_of
+from zactor.deploys.releases.gathering import PresentCode, present_code
+from zactor.deploys.releases.kept_topology import changed_secrets
+from zactor.deploys.releases.running import LaunchRelease
+from zactor.deploys.releases.store import DONE, ReleaseStore, way_on
+from zactor.deploys.rollout.changes import NodeChange, is_named
 from zactor.launchers.state.custodian import last_run
 from zactor.launchers.state.memory import Consent
+from zactor.live.home.folders import Home, command_name
 from zactor.topology.model import Topology, keeps_code
 from zactor.topology.placement import is_inline
-from zactor.values.text import Say
+from zactor.values.texts.text import Say
 
 RETURN_S = 30.0
 """The timeout of the check of a return, which for a topology that is down asks no node."""
@@ -88,7 +88,7 @@ def check_stored(
         names = [name for node in nodes for name in node.instances()]
         check_return(home, *as_stored(home, wanted, names, consent), RETURN_S, None, dropped, say, may_erase=may_erase)
         return
-    from zactor.upgrades.state_checks import state_checks
+    from zactor.deploys.checks.state_checks import state_checks
 
     for part in wanted.by_code():
         state_checks().check_stored(home, part, consent, say, may_erase=may_erase, is_accepted=wanted.is_kept)

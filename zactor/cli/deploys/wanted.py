@@ -9,20 +9,20 @@ from collections.abc import Collection, Iterator, Sequence
 
 import msgspec
 
+from zactor.deploys.code import kept_code
+from zactor.deploys.code.kept_code import DamagedCode, KeptCode
+from zactor.deploys.releases.dropped import with_consents, with_dropped_of, without_consents, without_revived
+from zactor.deploys.releases.gathering import PresentCode, present_code
+from zactor.deploys.releases.kept_topology import with_secrets
+from zactor.deploys.releases.renames import renamed_again, renamed_back
+from zactor.deploys.releases.store import Release, ReleaseStore, release_before
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import Refused, UserError
-from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import listing
-from zactor.launchers.releases.dropped import with_consents, with_dropped_of, without_consents, without_revived
-from zactor.launchers.releases.gathering import PresentCode, present_code
-from zactor.launchers.releases.kept_topology import with_secrets
-from zactor.launchers.releases.renames import renamed_again, renamed_back
-from zactor.launchers.releases.store import Release, ReleaseStore, release_before
 from zactor.launchers.state.memory import StateMemory, read_memory
-from zactor.plugins import kept_code
-from zactor.plugins.kept_code import DamagedCode, KeptCode
+from zactor.live.home.folders import Home, command_name
 from zactor.topology.model import Topology
 from zactor.topology.resizes import placed
-from zactor.values.text import Say
+from zactor.values.texts.text import Say
 
 _STATE_FLAGS = re.compile(r"( --(discard|adopt)-state \S+)+")
 

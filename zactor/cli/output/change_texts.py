@@ -11,16 +11,16 @@ from typing import Any
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug import sim_info
-from zactor.debug.change_texts import LINE_LENGTH_MAX, change_texts
-from zactor.debug.changes import Change
-from zactor.debug.runlog import moment
-from zactor.debug.shown import TEXT_LENGTH_MAX, text_of
-from zactor.debug.watch import WatchedInput
+from zactor.debug.changes.change_texts import LINE_LENGTH_MAX, change_texts
+from zactor.debug.changes.changes import Change
+from zactor.debug.display.shown import TEXT_LENGTH_MAX, text_of
+from zactor.debug.replays.watch import WatchedInput
+from zactor.debug.runs import sim_info
+from zactor.logs.reading.runlog import moment
 from zactor.message import BUILT_IN, Message, format_id
 from zactor.recording.file import HEAD_PROCESS, read
-from zactor.values.phrases import cut_after
-from zactor.values.text import one_line
+from zactor.values.texts.phrases import cut_after
+from zactor.values.texts.text import one_line
 
 _moment_of_second = functools.lru_cache(1)(lambda second: moment(second * 10**9).removesuffix("000"))
 

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterable
 from pathlib import Path
 
 from zactor.cli.common import say
-from zactor.debug.coverage import FOREVER_NS, LogStart, log_starts
 from zactor.debug.diagnosis.excerpt import LogExcerpt
-from zactor.debug.runlog import MissedEvents, RunLog, moment
-from zactor.values.phrases import plural
+from zactor.debug.runs.coverage import FOREVER_NS, LogStart, log_starts
+from zactor.logs.reading.runlog import MissedEvents, RunLog, moment
+from zactor.values.texts.phrases import plural
 
 RAW_OUTPUT = ".out"
 """The suffix of the file with a process's raw output: the bytes that did not go through Python's streams."""

@@ -15,17 +15,14 @@ from zactor.cli.client import TopologyClient, connect_to
 from zactor.cli.commands.runs import home_of_run
 from zactor.cli.common import FAILED, OK, print_json, print_table, say
 from zactor.cli.group_commands import spellings
-from zactor.debug.commands import NO_MACHINE, EntryCommands, places_of
-from zactor.debug.formatting import plain_value, text_of_value
-from zactor.debug.trace import Traces
+from zactor.debug.display.commands import NO_MACHINE, EntryCommands, places_of
+from zactor.debug.display.formatting import plain_value, text_of_value
+from zactor.debug.runs.trace import Traces
 from zactor.errors import Corrupt, Failure, UserError
-from zactor.home.folders import Home
+from zactor.live.home.folders import Home
 from zactor.message import decoder
-from zactor.plugins import registry
 from zactor.recording.machines import MachineShapes, shapes_of
-from zactor.replication.identity import PeerMemory, node_of
-from zactor.replication.identity_file import IDENTITY
-from zactor.replication.log_comparison import (
+from zactor.replication.log.log_comparison import (
     COMMITTED,
     IN_SNAPSHOT,
     MISSING,
@@ -35,7 +32,7 @@ from zactor.replication.log_comparison import (
     compared,
     first_difference,
 )
-from zactor.replication.log_pages import (
+from zactor.replication.log.log_pages import (
     PAGE_ENTRIES_MAX,
     ListedEntry,
     LogOutline,
@@ -44,12 +41,15 @@ from zactor.replication.log_pages import (
     ReadLog,
     StoredLog,
 )
-from zactor.replication.snapshots import JOURNAL, READ_SIZE, SNAPSHOT, head_in, numbers
+from zactor.replication.log.snapshots import JOURNAL, READ_SIZE, SNAPSHOT, head_in, numbers
+from zactor.replication.members.identity import PeerMemory, node_of
+from zactor.replication.members.identity_file import IDENTITY
 from zactor.storage.journal import Journal, holds_record, origin_of, scan
 from zactor.topology.groups import linked_groups
 from zactor.topology.model import Instance
-from zactor.values.phrases import cut_after
-from zactor.values.text import did_you_mean
+from zactor.topology.plugins import registry
+from zactor.values.texts.phrases import cut_after
+from zactor.values.texts.text import did_you_mean
 
 BEFORE = 2
 """The number of equal entries that are shown before the first difference."""

@@ -8,9 +8,9 @@ import threading
 import time
 from collections.abc import Iterator
 
-from zactor.debug.run_search import RunRecordings
-from zactor.plugins.progress import TERMINAL_S, ProgressLine
+from zactor.debug.runs.run_search import RunRecordings
 from zactor.system.terminal import is_dumb
+from zactor.topology.plugins.progress import TERMINAL_S, ProgressLine
 
 SILENT_S = 1.0
 """Work that ends within so many seconds shows no progress."""

@@ -9,20 +9,20 @@ from typing import Any
 
 import msgspec
 
-from zactor.cli.change_texts import InputTexts, message_text
 from zactor.cli.common import FAILED, OK, say
-from zactor.debug.attributes import StopCondition, parse_path, shown_path
-from zactor.debug.change_texts import change_texts
-from zactor.debug.changes import Change
-from zactor.debug.shown import place_at, place_of_function, recorded_text
-from zactor.debug.snapshot_texts import value_text
-from zactor.debug.snapshots import MISSING
-from zactor.debug.watch import ChangeWatch, WatchedInput
+from zactor.cli.output.change_texts import InputTexts, message_text
+from zactor.debug.changes.attributes import StopCondition, parse_path, shown_path
+from zactor.debug.changes.change_texts import change_texts
+from zactor.debug.changes.changes import Change
+from zactor.debug.changes.snapshot_texts import value_text
+from zactor.debug.changes.snapshots import MISSING
+from zactor.debug.display.shown import place_at, place_of_function, recorded_text
+from zactor.debug.replays.watch import ChangeWatch, WatchedInput
 from zactor.errors import UserError
 from zactor.message import format_id
-from zactor.values.phrases import counted
-from zactor.values.text import one_line
-from zactor.values.words import to_json
+from zactor.values.input.words import to_json
+from zactor.values.texts.phrases import counted
+from zactor.values.texts.text import one_line
 
 CHANGES_MAX = 1000
 """The most changes that are shown of a single input, and in JSON."""

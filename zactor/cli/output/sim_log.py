@@ -14,7 +14,7 @@ from typing import Any
 from zactor.cli.common import print_json, with_units
 from zactor.judges.workload import ANSWERED, FAILED, INVOKED, UNKNOWN
 from zactor.sim.world import Log
-from zactor.values.event_names import BY_USER, STAMPS
+from zactor.values.texts.event_names import BY_USER, STAMPS
 
 LEFT_OUT = STAMPS | {"traceback", BY_USER}
 

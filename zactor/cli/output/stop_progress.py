@@ -7,9 +7,9 @@ import time
 import msgspec
 
 from zactor.cli.common import say
-from zactor.home.folders import Home, LockFile
 from zactor.launchers.process_state import DRAINING_FILE
-from zactor.values.phrases import counted
+from zactor.live.home.folders import Home, LockFile
+from zactor.values.texts.phrases import counted
 
 SHOW_S = 4.0
 """Seconds between two reports, and before the first."""

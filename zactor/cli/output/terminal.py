@@ -14,7 +14,7 @@ from itertools import zip_longest
 from zactor.system.terminal import BOLD as BOLD
 from zactor.system.terminal import GREEN, RESET, YELLOW, shows_colours
 from zactor.system.terminal import RED as RED
-from zactor.values.widths import width_of
+from zactor.values.texts.widths import width_of
 
 STATE_COLUMNS = ("STATE", "STATUS", "ROLE")
 STATE_COLOURS = {

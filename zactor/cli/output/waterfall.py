@@ -7,11 +7,9 @@ import shutil
 from collections import Counter
 from collections.abc import Iterator
 
-from zactor.cli import terminal
-from zactor.debug.blame import ROUTINE_ERRORS, TIMEOUTS
-from zactor.debug.envelopes import form_of
-from zactor.debug.event_text import LEVEL_STYLES, node_of, text_of
-from zactor.debug.formatting import Contents
+from zactor.cli.output import terminal
+from zactor.debug.display.envelopes import form_of
+from zactor.debug.display.formatting import Contents
 from zactor.debug.request.folding import counted_by, order_text, shared_answer, shared_node, shared_text, span_of
 from zactor.debug.request.model import (
     PartSort,
@@ -33,16 +31,18 @@ from zactor.debug.request.sentences import (
     trouble_text,
     with_causes,
 )
-from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import Event
-from zactor.debug.verdicts import BAD_FATES, OPEN_FATES, Fate
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.verdicts import BAD_FATES, OPEN_FATES, Fate
 from zactor.errors import is_own_file
+from zactor.logs.reading.blame import ROUTINE_ERRORS, TIMEOUTS
+from zactor.logs.reading.event_text import LEVEL_STYLES, node_of, text_of
+from zactor.logs.reading.runlog import Event
 from zactor.message import format_id
 from zactor.system.terminal import BOLD, CYAN, DIM, GREEN, RED, YELLOW
-from zactor.values.event_names import own_name
-from zactor.values.phrases import counted, cut_after, span_text
-from zactor.values.text import one_line
-from zactor.values.widths import cut_to, padded_to, width_of
+from zactor.values.texts.event_names import own_name
+from zactor.values.texts.phrases import counted, cut_after, span_text
+from zactor.values.texts.text import one_line
+from zactor.values.texts.widths import cut_to, padded_to, width_of
 
 BODY_LENGTH_MAX = 60
 """With `--all`, so many characters are shown of a message's fields, and of its answer."""

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 from zactor.cli.commands.logs import show_event
 from zactor.debug.diagnosis.screen import WIDTH, wrapped
-from zactor.debug.event_text import text_of
-from zactor.debug.runlog import Event
+from zactor.logs.reading.event_text import text_of
+from zactor.logs.reading.runlog import Event
 
 ROWS = 40
 

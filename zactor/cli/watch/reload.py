@@ -22,14 +22,14 @@ from zactor.cli.deploys.arguments import of_files
 from zactor.cli.deploys.deploying import Deploy
 from zactor.cli.deploys.releasing import ReleaseCommand
 from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
+from zactor.deploys.checks.new_code import remove_bytecode, survey_code
+from zactor.deploys.checks.state_checks import state_checks
 from zactor.errors import Refused, UserError, ZactorError
-from zactor.home.folders import Home, NotRunning
-from zactor.live.exit import end_after
+from zactor.live.home.folders import Home, NotRunning
+from zactor.live.interpreter.exit import end_after
 from zactor.topology.diagnostics import Diagnostics, TopologyError
 from zactor.topology.model import file_and_class, path_in
 from zactor.topology.read import composed
-from zactor.upgrades.new_code import remove_bytecode, survey_code
-from zactor.upgrades.state_checks import state_checks
 
 
 def main(*, has_durable_nodes: bool = False) -> NoReturn:

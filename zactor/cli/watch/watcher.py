@@ -19,12 +19,12 @@ from zactor.cli.common import FAILED, OK
 from zactor.cli.launch import announce, terminal_of
 from zactor.cli.watch.files import ProjectFiles
 from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import UserError
-from zactor.home.folders import Home
-from zactor.launchers.changes import listing
+from zactor.live.home.folders import Home
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
-from zactor.values.text import shown
+from zactor.values.texts.text import shown
 
 LOOK_S = 0.5
 """Seconds between two checks whether a topology that another command has launched still runs."""

@@ -14,9 +14,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.debug.changes import Change, ChangeFinder
-from zactor.debug.snapshot_texts import path_text
-from zactor.debug.snapshots import (
+from zactor.debug.changes.changes import Change, ChangeFinder
+from zactor.debug.changes.snapshot_texts import path_text
+from zactor.debug.changes.snapshots import (
     ITEMS,
     MISSING,
     Field,
@@ -29,7 +29,7 @@ from zactor.debug.snapshots import (
     part_at,
 )
 from zactor.errors import UserError
-from zactor.values.classes import is_shipped
+from zactor.values.types.classes import is_shipped
 
 CORE = "_core"
 

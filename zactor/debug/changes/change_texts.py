@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-from zactor.debug.attributes import shown_path
-from zactor.debug.changes import Change
-from zactor.debug.snapshot_texts import value_text
+from zactor.debug.changes.attributes import shown_path
+from zactor.debug.changes.changes import Change
+from zactor.debug.changes.snapshot_texts import value_text
 
 LINE_CHANGES_MAX = 12
 """The number of changes from which the line of an input leaves some out."""

@@ -12,9 +12,9 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from zactor.context import Later
-from zactor.debug.differing import ITEMS_MAX, differing_items, differing_keys, is_unchanged
-from zactor.debug.snapshot_texts import SetPart
-from zactor.debug.snapshots import (
+from zactor.debug.changes.differing import ITEMS_MAX, differing_items, differing_keys, is_unchanged
+from zactor.debug.changes.snapshot_texts import SetPart
+from zactor.debug.changes.snapshots import (
     COPIES,
     ITEMS,
     MISSING,
@@ -37,9 +37,9 @@ from zactor.debug.snapshots import (
 from zactor.recording.objects import Needed
 from zactor.recording.values import ElidedBytes
 from zactor.table import Table, value_in
-from zactor.values.comparing import same
-from zactor.values.secret import BLANK, hidden, hidden_in_bytes
-from zactor.values.text import common_length
+from zactor.values.secrets.secret import BLANK, hidden, hidden_in_bytes
+from zactor.values.texts.text import common_length
+from zactor.values.types.comparing import same
 
 VALUES_MAX = 100_000
 """The most values of one attribute that are followed. To compare so many takes about a millisecond for each input."""

@@ -17,7 +17,7 @@ from itertools import compress, count
 from operator import is_not
 from typing import Any
 
-from zactor.debug.snapshots import MISSING, AliasMark, ArrayCopy, HandleMark, ObjectCopy
+from zactor.debug.changes.snapshots import MISSING, AliasMark, ArrayCopy, HandleMark, ObjectCopy
 from zactor.recording.compile import compiled_path
 from zactor.recording.tape import load
 

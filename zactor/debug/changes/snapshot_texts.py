@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import repeat
 from typing import Any
 
-from zactor.debug.snapshots import (
+from zactor.debug.changes.snapshots import (
     ITEMS,
     AliasMark,
     ArrayCopy,
@@ -18,7 +18,7 @@ from zactor.debug.snapshots import (
     plain,
 )
 from zactor.table import Table, value_in
-from zactor.values.secret import hidden, hidden_in_bytes
+from zactor.values.secrets.secret import hidden, hidden_in_bytes
 
 KEY_LENGTH_MAX = 60
 """The most characters that are shown of a key, or of a member of a set."""

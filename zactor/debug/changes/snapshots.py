@@ -30,10 +30,10 @@ from zactor.message import Ref, format_id
 from zactor.recording.objects import Placeholder
 from zactor.recording.values import ElidedBytes
 from zactor.table import Table, current_rows, table_by_keys, value_in
-from zactor.values.classes import made
-from zactor.values.secret import BLANK, is_secret
-from zactor.values.shapes import is_array_type, is_row, is_tensor
-from zactor.values.tensors import lacks_memory
+from zactor.values.arrays.tensors import lacks_memory
+from zactor.values.secrets.secret import BLANK, is_secret
+from zactor.values.types.classes import made
+from zactor.values.types.shapes import is_array_type, is_row, is_tensor
 
 Result = TypeVar("Result")
 
@@ -59,7 +59,7 @@ _HANDLES = (
     *(types.FunctionType, types.MethodType, types.BuiltinFunctionType, types.ModuleType),
 )
 _HANDLE_MODULES = (
-    *("zactor.kernel.", "zactor.context.", "zactor.storage.", "zactor.asyncio_actor.", "zactor.loop."),
+    *("zactor.kernel.", "zactor.context.", "zactor.storage.", "zactor.sim.asyncio_actor.", "zactor.sansio.loop."),
     *("logging.", "structlog."),
 )
 _CONTAINERS: tuple[Any, ...] = (list, tuple, deque, OrderedDict, dict, set, frozenset)

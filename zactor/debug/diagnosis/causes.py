@@ -21,8 +21,8 @@ from zactor.debug.diagnosis.findings import (
     is_overdue,
 )
 from zactor.debug.diagnosis.history import is_within
-from zactor.debug.runlog import time_ns
 from zactor.kernel.formats.work import A_FREE_THREAD, A_THREAD
+from zactor.logs.reading.runlog import time_ns
 
 CONSEQUENCES = ("wait", "failed_ask")
 """The sorts of findings that are left out once their cause is known."""

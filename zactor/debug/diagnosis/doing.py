@@ -9,11 +9,11 @@ from zactor.debug.diagnosis.excerpt import EVENTS_MAX
 from zactor.debug.diagnosis.facts import TopologyFacts
 from zactor.debug.diagnosis.findings import names_text
 from zactor.debug.diagnosis.history import DECISIVE, is_within
-from zactor.debug.event_text import text_of
-from zactor.debug.runlog import time_text
 from zactor.kernel.formats.work import ActorActivity, PublicationReport, TimerReport
-from zactor.values.event_names import FAILURE_EVENTS, PRINTED, own_name
-from zactor.values.phrases import span_text
+from zactor.logs.reading.event_text import text_of
+from zactor.logs.reading.runlog import time_text
+from zactor.values.texts.event_names import FAILURE_EVENTS, PRINTED, own_name
+from zactor.values.texts.phrases import span_text
 
 TOLD_APART = (*FAILURE_EVENTS, *DECISIVE, PRINTED, "process_crashed")
 """The warnings and errors that a node's history shows."""

@@ -13,8 +13,8 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from zactor.debug.runlog import OLDER, Event, event_in, stamp_of, time_ns
-from zactor.values.event_names import own_name
+from zactor.logs.reading.runlog import OLDER, Event, event_in, stamp_of, time_ns
+from zactor.values.texts.event_names import own_name
 
 BUDGET_BYTES = 96 << 20
 BLOCK_BYTES = 256 << 10

@@ -7,14 +7,14 @@ from collections.abc import Iterable
 
 import msgspec
 
-from zactor.debug.dead_letters import ENDINGS
 from zactor.debug.diagnosis.history import DECISIVE, is_within
 from zactor.debug.request.model import RunningHandler
-from zactor.debug.runlog import Event, stamp_of, time_ns
+from zactor.debug.runs.dead_letters import ENDINGS
 from zactor.kernel.formats.work import ActorWork, OpenHandlers
+from zactor.logs.reading.runlog import Event, stamp_of, time_ns
 from zactor.recording.vitals import VitalSigns
 from zactor.system.exit_codes import is_crash, is_reported_failure
-from zactor.values.event_names import FAILURE_EVENTS, PRINTED, own_name
+from zactor.values.texts.event_names import FAILURE_EVENTS, PRINTED, own_name
 
 RECENT_NS = 15 * 60 * 10**9
 """Older trouble of a running topology is no longer reported."""

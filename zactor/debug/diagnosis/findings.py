@@ -11,7 +11,6 @@ from typing import Literal, NamedTuple, TypeAlias
 import msgspec
 
 from zactor.debug.diagnosis.facts import RECENT_NS, TopologyFacts, group_of
-from zactor.debug.runlog import Event, time_ns, time_text
 from zactor.errors import (
     ActorFailed,
     ActorStopped,
@@ -35,11 +34,12 @@ from zactor.kernel.formats.work import (
     OpenHandlers,
     OpenLaters,
 )
+from zactor.logs.reading.runlog import Event, time_ns, time_text
 from zactor.message import format_id
 from zactor.system.stacks import FATAL, calls_in, dumped_threads, users_calls
 from zactor.units import format_size
-from zactor.values.event_names import ERROR_CLASS
-from zactor.values.phrases import counted, shortened, span_text
+from zactor.values.texts.event_names import ERROR_CLASS
+from zactor.values.texts.phrases import counted, shortened, span_text
 
 LONG_NS = 10**9
 """A handler that is open for longer is worth a look."""

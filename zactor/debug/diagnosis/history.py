@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from zactor.debug.runlog import Event, stamp_of
+from zactor.logs.reading.runlog import Event, stamp_of
 from zactor.system.stacks import FATAL, begins_current_thread, calls_in, dumped_threads, is_filler, starts_process
-from zactor.values.event_names import FAILURE_EVENTS, PRINTED, own_name
+from zactor.values.texts.event_names import FAILURE_EVENTS, PRINTED, own_name
 
 DECISIONS_KEPT = PRINTED_KEPT = 10
 """The number of last decisions, and of last printed lines, that are shown."""

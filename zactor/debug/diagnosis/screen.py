@@ -5,8 +5,8 @@ from __future__ import annotations
 import textwrap
 
 from zactor.debug.diagnosis.findings import TroubleFinding, names_text
-from zactor.values.phrases import shortened
-from zactor.values.text import one_line
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.text import one_line
 
 WIDTH = 100
 VICTIMS_MAX = 5

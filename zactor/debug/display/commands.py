@@ -13,14 +13,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zactor.debug.envelopes import NamedValue, ShownField
-from zactor.debug.plain import arms_of, decoded, decoded_layout, item_layout, stored_for_people
+from zactor.debug.display.envelopes import NamedValue, ShownField
+from zactor.debug.display.plain import arms_of, decoded, decoded_layout, item_layout, stored_for_people
 from zactor.kernel.cell import Cell
 from zactor.kernel.formats.machine_calls import MachineStep
 from zactor.message import UNDECODABLE, decoder
 from zactor.recording.machines import BodyShape, MachineShapes, shapes_of
 from zactor.recording.values import LostValue
-from zactor.values.secret import hidden
+from zactor.values.secrets.secret import hidden
 
 NO_MACHINE = MachineShapes()
 
@@ -150,7 +150,7 @@ def batch_commands(body: bytes, machine: MachineShapes) -> EntryCommands:
 
 
 def _record_commands(record: bytes, machine: MachineShapes) -> list[Any]:
-    """Return the commands in a record of `zactor.replication.session_records`."""
+    """Return the commands in a record of `zactor.replication.requests.session_records`."""
     match decoded(record):
         case [0]:
             return [NamedValue("OpenSession", {})]

@@ -6,17 +6,17 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from zactor.debug.blame import TIMEOUTS
 from zactor.debug.request.folding import shared_answer, shared_text
 from zactor.debug.request.model import Waterfall
 from zactor.debug.request.sentences import mark_of, note_of
-from zactor.debug.run import PROGRAMS, RunFolder
-from zactor.debug.run_message import RunMessage
-from zactor.debug.spans import Span
-from zactor.debug.verdicts import BAD_FATES
+from zactor.debug.runs.run import PROGRAMS, RunFolder
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.spans import Span
+from zactor.debug.runs.verdicts import BAD_FATES
+from zactor.logs.reading.blame import TIMEOUTS
 from zactor.message import format_id
-from zactor.values.phrases import shortened
-from zactor.values.text import harmless
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.text import harmless
 
 MESSAGES_MAX = 200
 """The most messages in a diagram. Nobody reads more, and Mermaid refuses long texts."""

@@ -13,7 +13,7 @@ import msgspec
 
 from zactor.kernel.formats.layouts import Layout
 from zactor.message import BUILT_IN, Opaque
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 
 
 class EnclosedMessage(msgspec.Struct, frozen=True, array_like=True):

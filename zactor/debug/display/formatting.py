@@ -17,19 +17,19 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from zactor.debug.commands import COMMAND_FORMS, NO_MACHINE, command_form, opened_answer
-from zactor.debug.envelopes import EnclosedMessage, NamedValue, ShownField, form_of
-from zactor.debug.packet_texts import PACKETS, brief_fields
-from zactor.debug.plain import arms_of, decoded, decoded_layout, item_layout
-from zactor.debug.plain import stored_for_people as stored_for_people
+from zactor.debug.display.commands import COMMAND_FORMS, NO_MACHINE, command_form, opened_answer
+from zactor.debug.display.envelopes import EnclosedMessage, NamedValue, ShownField, form_of
+from zactor.debug.display.packet_texts import PACKETS, brief_fields
+from zactor.debug.display.plain import arms_of, decoded, decoded_layout, item_layout
+from zactor.debug.display.plain import stored_for_people as stored_for_people
 from zactor.errors import is_own_file
 from zactor.kernel.formats.layouts import MARK
 from zactor.message import BUILT_IN, Opaque
 from zactor.recording.handlers import Handling
 from zactor.recording.machines import MachineShapes
 from zactor.recording.values import LostValue
-from zactor.values.phrases import cut_after
-from zactor.values.secret import BLANK, hidden, hidden_in_bytes
+from zactor.values.secrets.secret import BLANK, hidden, hidden_in_bytes
+from zactor.values.texts.phrases import cut_after
 
 if TYPE_CHECKING:
     from zactor.recording.scan import RecordingFacts

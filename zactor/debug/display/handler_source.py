@@ -6,7 +6,7 @@ import linecache
 from pathlib import Path
 from typing import Any
 
-from zactor.debug.run import RunFolder
+from zactor.debug.runs.run import RunFolder
 from zactor.recording.handlers import Handling
 
 SOURCE_LINES_MAX = 60

@@ -1,6 +1,6 @@
 """Shows the packets of an `AsyncioActor` briefly, and by the names that its `name_packet` has given them. Pure.
 
-A recording is read without the classes of `asyncio_actor/packets.py`, so this module takes plain fields.
+A recording is read without the classes of `sim/asyncio_actor/packets.py`, so this module takes plain fields.
 """
 
 from __future__ import annotations

@@ -9,7 +9,8 @@ import msgspec
 
 from zactor.message import UNDECODABLE
 from zactor.recording.values import UNKEPT, VALUE, LostValue
-from zactor.values import codec, stored
+from zactor.values.storing import stored
+from zactor.values.wire import codec
 
 
 def _extension(code: int, content: memoryview) -> Any:
@@ -35,7 +36,7 @@ decoded_layout = functools.lru_cache(4096)(decoded)
 
 
 def stored_for_people(content: bytes) -> Any:
-    """Return a value that `zactor.values.stored` has encoded, as dicts and lists. No class is imported."""
+    """Return a value that `zactor.values.storing.stored` has encoded, as dicts and lists. No class is imported."""
     return stored.loads(content, lambda plain: plain, for_people=True)
 
 

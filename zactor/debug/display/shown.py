@@ -19,8 +19,8 @@ from typing import Any
 from msgspec import msgpack
 
 from zactor.actor import Handler
-from zactor.debug.envelopes import PLAIN, form_of
-from zactor.debug.formatting import Contents, unwrap
+from zactor.debug.display.envelopes import PLAIN, form_of
+from zactor.debug.display.formatting import Contents, unwrap
 from zactor.kernel.cell import Cell
 from zactor.kernel.envelopes import ENVELOPES
 from zactor.kernel.formats.layouts import MARK, layout_of
@@ -29,16 +29,16 @@ from zactor.message import UNDECODABLE, Message, Opaque, decoder, encode, format
 from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
 from zactor.recording.pieces import with_zeros
 from zactor.recording.values import LostValue
-from zactor.values.bulk import put_together
-from zactor.values.codec import OBJECTS, TYPED, decode_any, read
-from zactor.values.comparing import same
-from zactor.values.notes import without_notes
-from zactor.values.secret import blanked, hidden
+from zactor.values.secrets.secret import blanked, hidden
+from zactor.values.types.comparing import same
+from zactor.values.wire.bulk import put_together
+from zactor.values.wire.codec import OBJECTS, TYPED, decode_any, read
+from zactor.values.wire.notes import without_notes
 
 TEXT_LENGTH_MAX = 300
 """The most characters that a report shows of a value."""
 
-_OWN_FOLDER = str(Path(__file__).parent.parent)
+_OWN_FOLDER = str(Path(__file__).parents[2])
 _LIBRARIES = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 _real_path = cache(os.path.realpath)
 

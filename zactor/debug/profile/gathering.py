@@ -13,11 +13,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from zactor.debug.blame import ROUTINE_ERRORS
-from zactor.debug.coverage import FOREVER_NS, last_turn
 from zactor.debug.diagnosis.facts import group_of
-from zactor.debug.formatting import Contents
-from zactor.debug.join import MessageJoin
+from zactor.debug.display.formatting import Contents
 from zactor.debug.profile import messages, resources, signals
 from zactor.debug.profile.model import (
     SECOND_NS,
@@ -30,16 +27,19 @@ from zactor.debug.profile.model import (
 from zactor.debug.profile.window import newest_in, window_of
 from zactor.debug.request.model import DelayReason
 from zactor.debug.request.reading import read_request
-from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import Event
-from zactor.debug.sightings import ProcessScan, Sighting
-from zactor.debug.trace import Traces
+from zactor.debug.runs.coverage import FOREVER_NS, last_turn
+from zactor.debug.runs.join import MessageJoin
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.sightings import ProcessScan, Sighting
+from zactor.debug.runs.trace import Traces
 from zactor.kernel.formats.work import ActorWork
+from zactor.logs.reading.blame import ROUTINE_ERRORS
+from zactor.logs.reading.runlog import Event
 from zactor.message import format_id
 from zactor.recording.file import HEAD_PROCESS
 from zactor.recording.scan import compiled
 from zactor.recording.vitals import vitals_in
-from zactor.values.phrases import counted, first_few
+from zactor.values.texts.phrases import counted, first_few
 
 PRESENT_NS = 60 * SECOND_NS
 BEFORE_NS = 120 * SECOND_NS

@@ -8,17 +8,17 @@ from statistics import median_high
 
 from msgspec.structs import replace
 
-from zactor.debug.blame import TIMEOUTS
 from zactor.debug.diagnosis.facts import group_of
 from zactor.debug.diagnosis.history import is_within
-from zactor.debug.formatting import short_name
+from zactor.debug.display.formatting import short_name
 from zactor.debug.profile.model import MessageStream, MessageWindow, ProfileLine
 from zactor.debug.request.model import DelayReason
 from zactor.debug.request.sentences import reason_text
-from zactor.debug.run_message import RunMessage
-from zactor.debug.verdicts import BAD_FATES, EXPIRED, OPEN_FATES
-from zactor.values.phrases import shortened, span_text
-from zactor.values.secret import hidden
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.verdicts import BAD_FATES, EXPIRED, OPEN_FATES
+from zactor.logs.reading.blame import TIMEOUTS
+from zactor.values.secrets.secret import hidden
+from zactor.values.texts.phrases import shortened, span_text
 
 SAMPLE_SIZE = 100
 """So many messages of the busiest stream are decoded."""

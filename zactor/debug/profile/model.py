@@ -6,8 +6,8 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from zactor.debug.formatting import Contents
-from zactor.debug.run_message import RunMessage
+from zactor.debug.display.formatting import Contents
+from zactor.debug.runs.run_message import RunMessage
 
 SECOND_NS = 10**9
 

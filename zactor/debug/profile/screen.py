@@ -6,7 +6,7 @@ from collections import Counter
 
 from zactor.debug.diagnosis.screen import fitted
 from zactor.debug.profile.model import RunProfile, age_text
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 LINES_MAX = 15
 

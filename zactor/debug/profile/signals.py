@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from zactor.debug.diagnosis.facts import group_of
-from zactor.debug.event_text import HIDDEN, node_of
 from zactor.debug.profile.model import SECOND_NS, ProfileLine, ProfileSpan, age_text
-from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.formats.work import ActorActivity, PublicationReport
+from zactor.logs.reading.event_text import HIDDEN, node_of
+from zactor.logs.reading.runlog import Event, time_ns
 from zactor.units import with_units
-from zactor.values.event_names import own_name
-from zactor.values.phrases import counted, first_few, span_text
+from zactor.values.texts.event_names import own_name
+from zactor.values.texts.phrases import counted, first_few, span_text
 
 ECHOES = ("supervised", "process_restarting", "process_ends", "process_waiting")
 """These events only follow another event that has the cause."""

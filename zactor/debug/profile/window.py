@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 
 from zactor.debug.diagnosis.facts import group_of
-from zactor.debug.formatting import Contents
+from zactor.debug.display.formatting import Contents
 from zactor.debug.profile.model import SECOND_NS, MessageStream, MessageWindow, ProfileSpan
-from zactor.debug.run_message import RunMessage
-from zactor.debug.sightings import ProcessScan, Sighting
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.sightings import ProcessScan, Sighting
 from zactor.recording.scan import ERROR, LEFT
 
 ROWS_MAX = 50_000

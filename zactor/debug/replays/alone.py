@@ -15,8 +15,8 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.debug.outcome import Differs
-from zactor.debug.shown import code_of
+from zactor.debug.display.shown import code_of
+from zactor.debug.replays.outcome import Differs
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.scheduler import Kernel

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from heapq import heappop, heappush
 from typing import Any
 
-from zactor.debug.outcome import Differs
-from zactor.debug.shown import own_message, recorded_text, same_value, text_of
+from zactor.debug.display.shown import own_message, recorded_text, same_value, text_of
+from zactor.debug.replays.outcome import Differs
 from zactor.errors import ActorFailed, Failure, TooLarge, is_unsendable_text
 from zactor.kernel.asking.asks import unsendable_answer
 from zactor.kernel.cell import Cell, Mail, RemoteAsk
@@ -20,11 +20,11 @@ from zactor.recording.extract import ActorExtract, RecordedOutput, Turn
 from zactor.recording.objects import Placeholder
 from zactor.recording.pieces import checksum_of_piece
 from zactor.recording.values import FUNCTIONS, LostValue, operation_digest
-from zactor.values.bulk import Piece, take_apart
-from zactor.values.codec import encoded
-from zactor.values.error_texts import TEXT_LENGTH_MAX
-from zactor.values.secret import Secret, blanked, has_blank
-from zactor.values.text import readable
+from zactor.values.secrets.error_texts import TEXT_LENGTH_MAX
+from zactor.values.secrets.secret import Secret, blanked, has_blank
+from zactor.values.texts.text import readable
+from zactor.values.wire.bulk import Piece, take_apart
+from zactor.values.wire.codec import encoded
 from zactor.version import VERSION
 from zactor.world import Operation
 

@@ -14,8 +14,8 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
-from zactor.debug.alone import read_again
-from zactor.debug.outcome import AN_INPUT, Differs
+from zactor.debug.replays.alone import read_again
+from zactor.debug.replays.outcome import AN_INPUT, Differs
 from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.formats.layouts import MARK, Layout, answer_layout, basic_mark, layout_of
 from zactor.kernel.formats.wire import opaque_parts
@@ -25,8 +25,8 @@ from zactor.recording.extract import ActorExtract, RecordedInput
 from zactor.recording.fields import ResultRow
 from zactor.recording.pieces import FULL_KEPT_BYTES, with_zeros
 from zactor.recording.values import ElidedBytes, LostValue, NotRecordable, thaw
-from zactor.values.codec import encoded, exactly
-from zactor.values.error_texts import IS_MASKED
+from zactor.values.secrets.error_texts import IS_MASKED
+from zactor.values.wire.codec import encoded, exactly
 from zactor.world import List
 
 _name_and_body = msgspec.msgpack.Decoder(tuple[str, Raw]).decode

@@ -15,12 +15,12 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.coverage import log_starts
-from zactor.debug.runlog import Event, RunLog, stamp_of
+from zactor.debug.runs.coverage import log_starts
 from zactor.kernel import events
-from zactor.values.event_names import BY_USER, OWN_EVENTS, STAMPS
-from zactor.values.secret import BLANK
-from zactor.values.words import to_json
+from zactor.logs.reading.runlog import Event, RunLog, stamp_of
+from zactor.values.input.words import to_json
+from zactor.values.secrets.secret import BLANK
+from zactor.values.texts.event_names import BY_USER, OWN_EVENTS, STAMPS
 
 DIFFERENCES_KEPT = 5
 

@@ -1,6 +1,7 @@
 """Describes the calls of a user's state machine where its classes are loaded: in a replay, a simulation or its peer.
 
-`commands.py` opens the bytes, as it does for a recording. `zactor/replication/machine_watch.py` reports the calls.
+`commands.py` opens the bytes, as it does for a recording. `zactor/replication/guards/machine_watch.py` reports the
+calls.
 """
 
 from __future__ import annotations
@@ -9,12 +10,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from zactor.debug.commands import name_of, opened, opened_step, step_in
-from zactor.debug.formatting import text_of_value
+from zactor.debug.display.commands import name_of, opened, opened_step, step_in
+from zactor.debug.display.formatting import text_of_value
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.formats.machine_calls import MachineStep
 from zactor.recording.machines import function_for, place_of_method, shapes_of
-from zactor.values.phrases import cut_after
+from zactor.values.texts.phrases import cut_after
 
 COMMANDS_SHOWN = 3
 COMMAND_LENGTH_MAX = 200

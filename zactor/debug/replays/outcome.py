@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zactor.debug.blame import batch_size, is_in_hook
 from zactor.kernel.cell import Mail
+from zactor.logs.reading.blame import batch_size, is_in_hook
 from zactor.message import format_id
 
 FAILURES_SHOWN = 3

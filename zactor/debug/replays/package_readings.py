@@ -1,4 +1,4 @@
-"""Hands installed packages the times and random numbers that they had in a simulation: see `sim/package_world.py`."""
+"""Hands installed packages the times and random numbers of their simulation: see `sim/guards/package_world.py`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from zactor.debug.outcome import Differs
+from zactor.debug.replays.outcome import Differs
 from zactor.kernel.cell import Cell
 
 UPTIME_NS = 10**18

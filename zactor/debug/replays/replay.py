@@ -30,7 +30,9 @@ import msgspec
 
 from zactor.actor import Actor, Handler
 from zactor.clocks.clock import Interval
-from zactor.debug.alone import (
+from zactor.debug.changes.attributes import attributes_of, subject_of
+from zactor.debug.display.shown import output_after, own_handler, own_message, place_of, place_of_function, text_of
+from zactor.debug.replays.alone import (
     IdleTap,
     OnLog,
     RecordedInputs,
@@ -40,17 +42,15 @@ from zactor.debug.alone import (
     check_given,
     place_below,
 )
-from zactor.debug.attributes import attributes_of, subject_of
-from zactor.debug.comparison import OutputComparison
-from zactor.debug.decoding import InputDecoder
-from zactor.debug.machine_steps import ShownStep, StepSources
-from zactor.debug.outcome import AN_INPUT, Difference, ReplayOutcome
-from zactor.debug.outcome import Differs as Differs
-from zactor.debug.outcome import Stopped as Stopped
-from zactor.debug.shown import output_after, own_handler, own_message, place_of, place_of_function, text_of
-from zactor.debug.surroundings import RecordedSurroundings, RecordingEnds
-from zactor.debug.turn_inputs import TurnInputs
-from zactor.debug.watch import ChangeWatch
+from zactor.debug.replays.comparison import OutputComparison
+from zactor.debug.replays.decoding import InputDecoder
+from zactor.debug.replays.machine_steps import ShownStep, StepSources
+from zactor.debug.replays.outcome import AN_INPUT, Difference, ReplayOutcome
+from zactor.debug.replays.outcome import Differs as Differs
+from zactor.debug.replays.outcome import Stopped as Stopped
+from zactor.debug.replays.surroundings import RecordedSurroundings, RecordingEnds
+from zactor.debug.replays.turn_inputs import TurnInputs
+from zactor.debug.replays.watch import ChangeWatch
 from zactor.errors import DiskFailed, UserError
 from zactor.kernel.cell import FINISHING, NOTHING, SENT_FLAGS, Cell, Mail, RemoteAsk, Wait, mails_of
 from zactor.kernel.envelopes import shown_name
@@ -75,7 +75,7 @@ from zactor.recording.objects import Needed, find_class
 from zactor.recording.values import LostValue, NotRecordable, thaw
 from zactor.recording.variables import set_variables
 from zactor.supervision import Supervision
-from zactor.values.secret import Secret
+from zactor.values.secrets.secret import Secret
 from zactor.world import Operation
 
 NO_MESSAGE = -1

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Any
 
 from zactor.actor import Actor
-from zactor.debug.comparison import OutputComparison
-from zactor.debug.outcome import Differs, Failures
-from zactor.debug.package_readings import PackageReadings
+from zactor.debug.replays.comparison import OutputComparison
+from zactor.debug.replays.outcome import Differs, Failures
+from zactor.debug.replays.package_readings import PackageReadings
 from zactor.errors import Failure, NeverAnswered
 from zactor.kernel.actors.dispatcher import Dispatcher
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
@@ -22,7 +22,7 @@ from zactor.message import Ref
 from zactor.recording.extract import ANSWERS, ActorExtract, Turn, TurnInput
 from zactor.recording.fields import RefusalRow, named
 from zactor.recording.values import thaw
-from zactor.values.bulk import Piece
+from zactor.values.wire.bulk import Piece
 from zactor.world import Operation, Write
 
 

@@ -16,11 +16,11 @@ from types import CodeType
 from typing import Any
 
 from zactor.actor import Actor, Handler
-from zactor.debug.alone import break_at
-from zactor.debug.machine_steps import ShownStep
-from zactor.debug.outcome import Failures, Stopped
-from zactor.debug.shown import is_users, own_handler, own_message
-from zactor.debug.watch import ChangeWatch, InputSort, WatchedInput
+from zactor.debug.display.shown import is_users, own_handler, own_message
+from zactor.debug.replays.alone import break_at
+from zactor.debug.replays.machine_steps import ShownStep
+from zactor.debug.replays.outcome import Failures, Stopped
+from zactor.debug.replays.watch import ChangeWatch, InputSort, WatchedInput
 from zactor.kernel.cell import NOTHING, ON_STOP, Cell, Mail, Task, Wait, mails_of, sender_name
 from zactor.recording.extract import RecordedOutput
 

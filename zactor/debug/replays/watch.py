@@ -12,11 +12,18 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
-from zactor.debug.attributes import StopCondition, attributes_of, named_attributes, nearest_paths, subject_of, values_at
-from zactor.debug.changes import Change, ChangeFinder
-from zactor.debug.outcome import Stopped
-from zactor.debug.snapshot_texts import path_text
-from zactor.debug.snapshots import ValuePath
+from zactor.debug.changes.attributes import (
+    StopCondition,
+    attributes_of,
+    named_attributes,
+    nearest_paths,
+    subject_of,
+    values_at,
+)
+from zactor.debug.changes.changes import Change, ChangeFinder
+from zactor.debug.changes.snapshot_texts import path_text
+from zactor.debug.changes.snapshots import ValuePath
+from zactor.debug.replays.outcome import Stopped
 from zactor.recording.extract import RecordedOutput
 
 InputSort: TypeAlias = Literal[

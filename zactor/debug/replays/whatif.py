@@ -13,10 +13,10 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.comparison import OutputComparison, output_text
-from zactor.debug.outcome import ReplayOutcome
-from zactor.debug.replay import Differs, Replay, Stopped
-from zactor.debug.shown import own_message, text_of
+from zactor.debug.display.shown import own_message, text_of
+from zactor.debug.replays.comparison import OutputComparison, output_text
+from zactor.debug.replays.outcome import ReplayOutcome
+from zactor.debug.replays.replay import Differs, Replay, Stopped
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell, Mail, RemoteAsk, Wait
 from zactor.kernel.formats.wire import IsDurable
@@ -25,7 +25,7 @@ from zactor.message import Opaque, Ref, format_id
 from zactor.recording.extract import ActorExtract, RecordedInput, RecordedOutput, Turn, TurnInput
 from zactor.recording.fields import ResultRow, TurnStart
 from zactor.recording.values import FUNCTIONS, operation_digest
-from zactor.values.event_names import BY_USER, STAMPS
+from zactor.values.texts.event_names import BY_USER, STAMPS
 from zactor.world import Operation
 
 

@@ -16,7 +16,7 @@ ROUNDING_NS = 2_000_000
 """Two readings of one moment may differ by so much, since a stamp is as old as its pass."""
 
 PAUSE_MS_MIN = 1000
-"""Only in so long a stall does a thread of the process surely look, unless it cannot run: see `live/stalls.py`."""
+"""Only in so long a stall does a thread of the process surely look, unless it cannot run: see `stalls.py`."""
 
 UNNOTICED_NS = 10**9
 """A logged pause counts from the first timer that was late. So it may have begun so much earlier."""

@@ -9,13 +9,13 @@ import re
 from collections import Counter
 from itertools import accumulate
 
-from zactor.debug.blame import ROUTINE_ERRORS
 from zactor.debug.request.delays import DOUBT_NS
 from zactor.debug.request.model import FoldSort, TracedRequest, Waterfall, WaterfallRow
 from zactor.debug.request.reading import parents_of
 from zactor.debug.request.sentences import call_cut, main_reasons, notable_ns
-from zactor.debug.run_message import RunMessage
-from zactor.debug.verdicts import BAD_FATES
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.verdicts import BAD_FATES
+from zactor.logs.reading.blame import ROUTINE_ERRORS
 
 ALIKE_MIN = 8
 """So many alike branches are folded. Fewer are all shown, such as the attempts of a balancer."""

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from zactor.debug.blame import ROUTINE_ERRORS, is_refusal
-from zactor.debug.formatting import short_name, wire_of
-from zactor.debug.join import MessageJoin, link_effects
+from zactor.debug.display.formatting import short_name, wire_of
 from zactor.debug.request.model import ListedRequest, RequestKind
 from zactor.debug.request.summary import summary_of
-from zactor.debug.run_clock import RunClock
-from zactor.debug.run_message import RunMessage
-from zactor.debug.sightings import ProcessScan, Sighting, whole_scans
-from zactor.debug.trace import Traces
-from zactor.debug.verdicts import BAD_FATES
-from zactor.debug.where import WhereCondition
+from zactor.debug.runs.join import MessageJoin, link_effects
+from zactor.debug.runs.run_clock import RunClock
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.sightings import ProcessScan, Sighting, whole_scans
+from zactor.debug.runs.trace import Traces
+from zactor.debug.runs.verdicts import BAD_FATES
 from zactor.errors import NotBegun
+from zactor.logs.reading.blame import ROUTINE_ERRORS, is_refusal
+from zactor.logs.reading.where import WhereCondition
 from zactor.message import BUILT_IN
 from zactor.recording.scan import ASK, ATTEMPT, DEAD, ERROR, JOB, KEPT, OPEN, TIMER
 

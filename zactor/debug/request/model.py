@@ -19,8 +19,8 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import Event
+from zactor.debug.runs.run_message import RunMessage
+from zactor.logs.reading.runlog import Event
 
 PartSort: TypeAlias = Literal[
     "way", "mailbox", "busy", "stalled", "queue", "code", "thread", "io", "sleep", "sync", "unknown"

@@ -18,15 +18,15 @@ from contextlib import contextmanager
 from itertools import takewhile
 from statistics import mode
 
-from zactor.debug.commands import NO_MACHINE
-from zactor.debug.envelopes import form_of
-from zactor.debug.formatting import short_name, wire_of
-from zactor.debug.process_ends import ProcessEnd
+from zactor.debug.display.commands import NO_MACHINE
+from zactor.debug.display.envelopes import form_of
+from zactor.debug.display.formatting import short_name, wire_of
 from zactor.debug.request.awaited import awaited_at, last_step, results_that_woke
 from zactor.debug.request.delays import DOUBT_NS, PathParts
 from zactor.debug.request.model import PartSort
 from zactor.debug.request.processes import Located, RequestProcesses
 from zactor.debug.request.turns import UNNAMED, ProcessTurns, SeenMessage, SeenWait, TimedTurn
+from zactor.debug.runs.process_ends import ProcessEnd
 from zactor.kernel.formats.timeline import CALL, CAPACITY, FILE, ITEMS, READER, SLEEP, SYNC, THREAD
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX
 

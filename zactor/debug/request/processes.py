@@ -8,16 +8,16 @@ from itertools import islice
 from typing import NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.commands import NO_MACHINE
-from zactor.debug.process_ends import ProcessEnd, end_of, ends_of
+from zactor.debug.display.commands import NO_MACHINE
 from zactor.debug.request.arrival import DOUBT_NS, PAUSE_MS_MIN, ROUNDING_NS
 from zactor.debug.request.turns import BusySpan, ProcessTurns, SeenMessage, named_message
-from zactor.debug.run_clock import RunClock
-from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import Event, events_with, time_ns
-from zactor.debug.trace import Traces, rows_at
+from zactor.debug.runs.process_ends import ProcessEnd, end_of, ends_of
+from zactor.debug.runs.run_clock import RunClock
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.trace import Traces, rows_at
 from zactor.kernel.formats.timeline import IN_HANDLER
 from zactor.kernel.queries.inspection import SLOW_EVERY_NS, SLOW_NS
+from zactor.logs.reading.runlog import Event, events_with, time_ns
 from zactor.message import encode
 from zactor.recording.file import HEAD_PROCESS
 from zactor.recording.scan import FAR

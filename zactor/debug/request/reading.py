@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.formatting import Contents
+from zactor.debug.display.formatting import Contents
 from zactor.debug.request.delays import DOUBT_NS
 from zactor.debug.request.model import DelayReason, PathPart, TracedRequest
 from zactor.debug.request.path import CriticalPath
@@ -15,12 +15,12 @@ from zactor.debug.request.processes import Located, RequestProcesses
 from zactor.debug.request.summary import summary_of
 from zactor.debug.request.tree import RequestTree
 from zactor.debug.request.turns import RECORDS_BACK, SeenMessage, handler_place
-from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import Event, events_with, stamp_of
-from zactor.debug.trace import Traces
-from zactor.debug.verdicts import OLDER, OPEN_FATES
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.trace import Traces
+from zactor.debug.runs.verdicts import OLDER, OPEN_FATES
+from zactor.logs.reading.runlog import Event, events_with, stamp_of
 from zactor.message import format_id
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 SHARED_MAX = 8
 """The most asks of other requests that get a row. Each needs a search."""

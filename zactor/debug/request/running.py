@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from zactor.debug.coverage import wall_offset_ns
 from zactor.debug.request.model import RunningHandler
 from zactor.debug.request.turns import RECORDS_BACK, ProcessTurns, named_message
+from zactor.debug.runs.coverage import wall_offset_ns
 from zactor.recording.search import EntrySearch
 
 

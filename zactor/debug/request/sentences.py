@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from zactor.debug.blame import ROUTINE_ERRORS
-from zactor.debug.formatting import Contents
-from zactor.debug.plain import decoded
+from zactor.debug.display.formatting import Contents
+from zactor.debug.display.plain import decoded
 from zactor.debug.request.delays import DOUBT_NS
 from zactor.debug.request.model import (
     DelayReason,
@@ -14,11 +13,12 @@ from zactor.debug.request.model import (
     PartSort,
     TracedRequest,
 )
-from zactor.debug.run_message import RunMessage
-from zactor.debug.verdicts import BAD_FATES, Fate
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.verdicts import BAD_FATES, Fate
+from zactor.logs.reading.blame import ROUTINE_ERRORS
 from zactor.recording.values import LostValue
-from zactor.values.phrases import counted, cut_after, span_text
-from zactor.values.text import one_line
+from zactor.values.texts.phrases import counted, cut_after, span_text
+from zactor.values.texts.text import one_line
 
 REASONS_MAX = 3
 

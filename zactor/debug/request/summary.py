@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from zactor.debug.request.model import Outcome
-from zactor.debug.run_message import RunMessage
-from zactor.debug.verdicts import BAD_FATES, OPEN_FATES, Fate
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.verdicts import BAD_FATES, OPEN_FATES, Fate
 
 OUTCOMES: dict[Fate, Outcome] = {
     "answered": "ok",

@@ -16,13 +16,13 @@ from operator import itemgetter
 from typing import Any
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.formatting import short_name
-from zactor.debug.join import MessageJoin, link_effects
-from zactor.debug.run_clock import RunClock
-from zactor.debug.run_message import RunMessage
-from zactor.debug.run_search import BackwardSearch
-from zactor.debug.sightings import ProcessScan, Sighting
-from zactor.debug.trace import Traces, rows_at
+from zactor.debug.display.formatting import short_name
+from zactor.debug.runs.join import MessageJoin, link_effects
+from zactor.debug.runs.run_clock import RunClock
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.run_search import BackwardSearch
+from zactor.debug.runs.sightings import ProcessScan, Sighting
+from zactor.debug.runs.trace import Traces, rows_at
 from zactor.message import encode
 from zactor.recording.scan import ATTEMPT, FAR, LEFT, OPEN, TIMER, UNSURE, compiled
 from zactor.recording.search import EntrySearch, Place

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, TypeAlias
 import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.sightings import ProcessScan
-from zactor.debug.sim_info import TrialNote
+from zactor.debug.runs.sightings import ProcessScan
+from zactor.debug.runs.sim_info import TrialNote
 
 Column: TypeAlias = np.ndarray[Any, Any]
 

@@ -14,16 +14,26 @@ from statistics import median_high
 from typing import NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.dead_letters import ENDINGS
-from zactor.debug.run_search import RunRecordings
-from zactor.debug.runlog import OLDER, ROTATED, Event, clock_of, event_in, log_name_of, moment, own_events, time_ns
+from zactor.debug.runs.dead_letters import ENDINGS
+from zactor.debug.runs.run_search import RunRecordings
 from zactor.errors import UserError
+from zactor.logs.reading.runlog import (
+    OLDER,
+    ROTATED,
+    Event,
+    clock_of,
+    event_in,
+    log_name_of,
+    moment,
+    own_events,
+    time_ns,
+)
 from zactor.recording.file import ENDED, HEAD_INCARNATION, HEAD_PROCESS, INPUT, INPUT_TAG, KIND
 from zactor.recording.firstfailure import is_first
 from zactor.recording.scan import TURN, TurnRow
 from zactor.recording.search import EntrySearch, Place, turn_of
 from zactor.system.exit_codes import is_reported_failure
-from zactor.values.event_names import own_name
+from zactor.values.texts.event_names import own_name
 
 LAST_RECORDS = 64
 """So many records at the end of a recording are searched for its last turn, and for the stop of an actor."""

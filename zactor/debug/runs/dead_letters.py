@@ -14,11 +14,11 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.blame import is_in_hook
-from zactor.debug.runlog import Event, time_ns
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.logs.reading.blame import is_in_hook
+from zactor.logs.reading.runlog import Event, time_ns
 from zactor.system.exit_codes import is_clean_exit, is_crash
-from zactor.values.event_names import own_name
+from zactor.values.texts.event_names import own_name
 
 ENDINGS = ("process_restarting", "process_waiting", "process_gone", "process_stopped")
 """The events by which a launcher says that a process has ended."""

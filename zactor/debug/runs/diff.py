@@ -15,14 +15,14 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from zactor.debug.formatting import Fields, call_of, short_name
-from zactor.debug.run import PROGRAMS, RunFolder
-from zactor.debug.spans import LogMark
+from zactor.debug.display.formatting import Fields, call_of, short_name
+from zactor.debug.runs.run import PROGRAMS, RunFolder
+from zactor.debug.runs.spans import LogMark
 from zactor.errors import UserError
 from zactor.message import format_id, parse_id
 from zactor.recording.scan import TIMER
-from zactor.values.text import common_length
-from zactor.values.words import to_json
+from zactor.values.input.words import to_json
+from zactor.values.texts.text import common_length
 
 _CHANCE = re.compile(r"@[0-9a-f]{12}\b|\b1023\.\d+\.\d+\b")
 """Matches the name of a program, or the id of a program's message. Both are random."""

@@ -12,20 +12,20 @@ from collections.abc import Container, Iterable, Iterator
 from operator import attrgetter
 from typing import NamedTuple
 
-from zactor.debug.blame import TIMEOUTS, batch_size, is_in_hook
-from zactor.debug.formatting import unwrap
-from zactor.debug.plain import decoded
+from zactor.debug.display.formatting import unwrap
+from zactor.debug.display.plain import decoded
 from zactor.debug.request.arrival import ROUNDING_NS
-from zactor.debug.run_message import RunMessage
-from zactor.debug.runlog import Event, time_ns
-from zactor.debug.sightings import Sighting
-from zactor.debug.trace import Traces
-from zactor.debug.verdicts import OLDER, MessageFacts, Stage, verdict_of
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.sightings import Sighting
+from zactor.debug.runs.trace import Traces
+from zactor.debug.runs.verdicts import OLDER, MessageFacts, Stage, verdict_of
 from zactor.errors import UserError
+from zactor.logs.reading.blame import TIMEOUTS, batch_size, is_in_hook
+from zactor.logs.reading.runlog import Event, time_ns
 from zactor.message import BUILT_IN, parse_id
 from zactor.recording import scan as rows
-from zactor.values.event_names import TRUE_NS
-from zactor.values.phrases import span_text
+from zactor.values.texts.event_names import TRUE_NS
+from zactor.values.texts.phrases import span_text
 
 EVENTS = ("dead_letter", "handler_failed", "handler_cut_off", "refused", "process_crashed")
 """The log events that say how a message has ended."""

@@ -14,18 +14,18 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.clocks import Column, RecordedClock
-from zactor.debug.coverage import FOREVER_NS, UNDER_WAY_NS
-from zactor.debug.envelopes import form_of
-from zactor.debug.formatting import Fields, unwrap, wire_of
-from zactor.debug.join import MessageJoin
+from zactor.debug.display.envelopes import form_of
+from zactor.debug.display.formatting import Fields, unwrap, wire_of
 from zactor.debug.request.arrival import ROUNDING_NS
 from zactor.debug.request.listing import VIEWER
 from zactor.debug.request.sentences import note_of
-from zactor.debug.run_message import RunMessage
-from zactor.debug.sightings import ProcessScan
-from zactor.debug.trace import Traces
-from zactor.debug.verdicts import Fate
+from zactor.debug.runs.clocks import Column, RecordedClock
+from zactor.debug.runs.coverage import FOREVER_NS, UNDER_WAY_NS
+from zactor.debug.runs.join import MessageJoin
+from zactor.debug.runs.run_message import RunMessage
+from zactor.debug.runs.sightings import ProcessScan
+from zactor.debug.runs.trace import Traces
+from zactor.debug.runs.verdicts import Fate
 from zactor.recording import scan as bits
 from zactor.recording.scan import ASK, ATTEMPT, FAR, FOR_ENTITY, LEFT, OPEN, MessageRow
 

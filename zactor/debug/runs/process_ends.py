@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.coverage import last_turn
 from zactor.debug.request.arrival import ROUNDING_NS
-from zactor.debug.runlog import time_ns
-from zactor.debug.trace import Traces
+from zactor.debug.runs.coverage import last_turn
+from zactor.debug.runs.trace import Traces
+from zactor.logs.reading.runlog import time_ns
 from zactor.recording.file import HEAD_INCARNATION, HEAD_PROCESS
 from zactor.recording.search import EntrySearch
 from zactor.system.exit_codes import is_crash

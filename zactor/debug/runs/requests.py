@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zactor.debug.request.tree import CAUSES_MAX, RootRows
-from zactor.debug.runlog import Event, RunLog
-from zactor.debug.trace import Traces
+from zactor.debug.runs.trace import Traces
 from zactor.errors import UserError
+from zactor.logs.reading.runlog import Event, RunLog
 from zactor.message import format_id, parse_id
-from zactor.values.event_names import own_name
+from zactor.values.texts.event_names import own_name
 
 
 class RequestMessages:

@@ -11,21 +11,21 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
-from zactor.debug import sim_info
-from zactor.debug.clocks import RecordedClock
-from zactor.debug.coverage import log_starts
-from zactor.debug.messages import Messages
-from zactor.debug.runlog import RunLog, stamp_of, time_ns
-from zactor.debug.sightings import ProcessScan
-from zactor.debug.sim_info import SimProcessInfo, TrialNote
-from zactor.debug.spans import LogMark, Spans
-from zactor.debug.trace import Traces
+from zactor.debug.runs import sim_info
+from zactor.debug.runs.clocks import RecordedClock
+from zactor.debug.runs.coverage import log_starts
+from zactor.debug.runs.messages import Messages
+from zactor.debug.runs.sightings import ProcessScan
+from zactor.debug.runs.sim_info import SimProcessInfo, TrialNote
+from zactor.debug.runs.spans import LogMark, Spans
+from zactor.debug.runs.trace import Traces
 from zactor.errors import UserError
+from zactor.logs.reading.runlog import RunLog, stamp_of, time_ns
 from zactor.message import BUILT_IN
 from zactor.recording.file import NothingRecorded
 from zactor.recording.scan import TIMER, RecordingScan
 from zactor.recording.search import EntrySearch
-from zactor.values.event_names import TRUE_NS
+from zactor.values.texts.event_names import TRUE_NS
 
 PROGRAMS = "@programs"
 """The shared lane of all senders that are not nodes. Commands and programs have a new name each time."""

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from zactor.debug.coverage import wall_offset_ns
 from zactor.debug.request.arrival import ROUNDING_NS, Flight, flight_of, host_moves
-from zactor.debug.sightings import ProcessScan, Sighting
-from zactor.debug.trace import Traces
+from zactor.debug.runs.coverage import wall_offset_ns
+from zactor.debug.runs.sightings import ProcessScan, Sighting
+from zactor.debug.runs.trace import Traces
 from zactor.recording.file import HEAD_PROCESS
 from zactor.recording.scan import FAR, LEFT
 from zactor.recording.search import EntrySearch, Place

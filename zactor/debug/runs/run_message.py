@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from zactor.debug.formatting import short_name, wire_of
-from zactor.debug.verdicts import Fate
+from zactor.debug.display.formatting import short_name, wire_of
+from zactor.debug.runs.verdicts import Fate
 
 
 class LoopLine(NamedTuple):

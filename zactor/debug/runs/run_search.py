@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from zactor.debug.runlog import event_in, log_name_of, log_since
 from zactor.errors import UserError
+from zactor.logs.reading.runlog import event_in, log_name_of, log_since
 from zactor.recording.file import HEAD_ABOUT, HEAD_INCARNATION, HEAD_PROCESS, NothingRecorded, names_its_nodes
 from zactor.recording.firstfailure import is_first
 from zactor.recording.search import EntrySearch, SegmentCache

@@ -11,15 +11,15 @@ from itertools import compress, count
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.envelopes import form_of
-from zactor.debug.formatting import error_in, wire_of
-from zactor.debug.plain import decoded
-from zactor.debug.process_ends import ProcessEnd, end_of
+from zactor.debug.display.envelopes import form_of
+from zactor.debug.display.formatting import error_in, wire_of
+from zactor.debug.display.plain import decoded
 from zactor.debug.request.arrival import DOUBT_NS, PAUSE_MS_MIN, UNNOTICED_NS, sending_ns
 from zactor.debug.request.running import running_ids
-from zactor.debug.runlog import time_ns
-from zactor.debug.trace import Traces
+from zactor.debug.runs.process_ends import ProcessEnd, end_of
+from zactor.debug.runs.trace import Traces
 from zactor.errors import UserError
+from zactor.logs.reading.runlog import time_ns
 from zactor.recording.file import HEAD_FORMAT, HEAD_PROCESS, OLDEST_FORMAT
 from zactor.recording.scan import ASK, ERROR, FAR, LEFT, OPEN, RENEWED, SILENCE, MessageRow, RecordingScan
 from zactor.recording.search import EntrySearch, Place

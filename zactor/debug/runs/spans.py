@@ -8,12 +8,12 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.debug import dead_letters
-from zactor.debug.coverage import RunGap
 from zactor.debug.request.arrival import ROUNDING_NS
-from zactor.debug.sim_info import TrialNote
-from zactor.values.event_names import BY_USER, PAUSED
-from zactor.values.words import to_json
+from zactor.debug.runs import dead_letters
+from zactor.debug.runs.coverage import RunGap
+from zactor.debug.runs.sim_info import TrialNote
+from zactor.values.input.words import to_json
+from zactor.values.texts.event_names import BY_USER, PAUSED
 
 Sort = Literal["lead", "role", "down", "cut", "slow", "fault", "unknown"]
 

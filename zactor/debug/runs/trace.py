@@ -15,14 +15,14 @@ from pathlib import Path
 from typing import Any
 
 from zactor.clocks.hlc import WALL_MASK
-from zactor.debug.coverage import RecordedTimes, last_turn
-from zactor.debug.envelopes import form_of
-from zactor.debug.formatting import CARRIERS, Contents, short_name, unwrap, wire_of
+from zactor.debug.display.envelopes import form_of
+from zactor.debug.display.formatting import CARRIERS, Contents, short_name, unwrap, wire_of
 from zactor.debug.request.turns import letters_of
-from zactor.debug.run_search import BackwardSearch, RunRecordings
-from zactor.debug.runlog import Event, events_with, own_events
-from zactor.debug.sim_info import TrialNote
-from zactor.debug.where import WhereCondition, check_fields, paths_in
+from zactor.debug.runs.coverage import RecordedTimes, last_turn
+from zactor.debug.runs.run_search import BackwardSearch, RunRecordings
+from zactor.debug.runs.sim_info import TrialNote
+from zactor.logs.reading.runlog import Event, events_with, own_events
+from zactor.logs.reading.where import WhereCondition, check_fields, paths_in
 from zactor.message import SEQUENCE_BITS, encode, format_id, parse_id
 from zactor.recording.entities import HANDLED, HandledRow
 from zactor.recording.fields import named
@@ -43,7 +43,7 @@ from zactor.recording.file import (
 )
 from zactor.recording.scan import MessageRow, RecordingScan, compiled
 from zactor.recording.search import EntrySearch, Place
-from zactor.values.event_names import own_name
+from zactor.values.texts.event_names import own_name
 
 RUN_BITS = 16
 """A run of messages is recorded with its first id alone (`recording/rows.py`), and has fewer than 2 ** 16 messages."""

@@ -9,9 +9,9 @@ from typing import Literal, NamedTuple, TypeAlias
 
 import msgspec
 
-from zactor.debug.blame import CANCELLATIONS, ROUTINE_ERRORS, TIMEOUTS, is_refusal
-from zactor.debug.formatting import short_name
+from zactor.debug.display.formatting import short_name
 from zactor.errors import ActorFailed
+from zactor.logs.reading.blame import CANCELLATIONS, ROUTINE_ERRORS, TIMEOUTS, is_refusal
 
 Fate: TypeAlias = Literal[
     "answered", "handled", "refused", "failed", "cancelled", "lost", "waiting", "running", "crashed", "unknown"

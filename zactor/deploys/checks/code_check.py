@@ -9,15 +9,15 @@ from collections.abc import Collection
 import msgspec
 
 from zactor.clients.topology_client import TopologyClient
+from zactor.deploys.checks.deploy_steps import Interfaces, UnknownMessage, rolling_nodes
+from zactor.deploys.checks.new_code import CodeSurvey, check_fit, import_code
 from zactor.errors import Failure
-from zactor.home.folders import Home, command_name
 from zactor.kernel.formats.layouts import Layout, misfit, possible_misfits, renamed_members
 from zactor.kernel.versions import ANSWER_SUFFIX, layouts_of
-from zactor.plugins.apart import apart
+from zactor.live.home.folders import Home, command_name
 from zactor.topology.facts import KindInterface, interface_of
 from zactor.topology.model import Topology, node_name
-from zactor.upgrades.deploy_steps import Interfaces, UnknownMessage, rolling_nodes
-from zactor.upgrades.new_code import CodeSurvey, check_fit, import_code
+from zactor.topology.plugins.apart import apart
 
 SIDE_BY_SIDE = "this restart replaces one process at a time, so old and new code run side by side"
 

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from zactor.launchers.changes import NodeChange
+from zactor.deploys.rollout.changes import NodeChange
 from zactor.topology.facts import ANY_MESSAGE, KindInterface
 from zactor.topology.groups import rolling_peers
 from zactor.topology.model import CLOCK, Instance, NodeSpec, Process, Topology, node_name

@@ -7,14 +7,14 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from zactor.launchers.releases.store import ReleaseStore
+from zactor.deploys.checks.new_code import CodeSurvey, syntax_errors
+from zactor.deploys.checks.reported_files import files_here
+from zactor.deploys.code import kept_code
+from zactor.deploys.code.kept_code import DamagedCode, KeptCode
+from zactor.deploys.releases.store import ReleaseStore
 from zactor.launchers.remote.sources import origin_of
-from zactor.plugins import kept_code
-from zactor.plugins.import_scan import Import, imports_in
-from zactor.plugins.kept_code import DamagedCode, KeptCode
 from zactor.topology.model import Topology
-from zactor.upgrades.new_code import CodeSurvey, syntax_errors
-from zactor.upgrades.reported_files import files_here
+from zactor.topology.plugins.import_scan import Import, imports_in
 
 
 def late_syntax_errors(store: ReleaseStore, running: Topology, code: KeptCode | None) -> list[str]:

@@ -16,24 +16,24 @@ from dataclasses import dataclass
 from typing import Any
 
 from zactor.clients.topology_client import TopologyClient
+from zactor.deploys.checks.new_code import import_code
 from zactor.errors import Failure, Refused, Unhandled, UserError, ZactorError
-from zactor.home.folders import Home, command_name
-from zactor.plugins.apart import apart, within
-from zactor.plugins.machines import code_of
-from zactor.plugins.registry import place_of
-from zactor.plugins.settings import typed_settings
-from zactor.replication.admin import AWAY_S
-from zactor.replication.batches import decode_batch
-from zactor.replication.fingerprints import fingerprint
-from zactor.replication.lending import LentState, borrow_state
-from zactor.replication.machine_guard import BUGS, MachineBug, class_of_machine
+from zactor.live.home.folders import Home, command_name
+from zactor.replication.clients.admin import AWAY_S
+from zactor.replication.guards.fingerprints import fingerprint
+from zactor.replication.guards.lending import LentState, borrow_state
+from zactor.replication.guards.machine_guard import BUGS, MachineBug, class_of_machine
+from zactor.replication.guards.results import EntryResults
 from zactor.replication.member import ServingMember
-from zactor.replication.resizing import MayRestart, PeerStanding
-from zactor.replication.results import EntryResults
-from zactor.replication.sessions import LEADER_SESSION, Sessions
+from zactor.replication.members.resizing import MayRestart, PeerStanding
+from zactor.replication.requests.batches import decode_batch
+from zactor.replication.requests.sessions import LEADER_SESSION, Sessions
 from zactor.replication.statemachine import Adapter, Entry, StateMachine
 from zactor.topology.model import Instance, Topology
-from zactor.upgrades.new_code import import_code
+from zactor.topology.plugins.apart import apart, within
+from zactor.topology.plugins.machines import code_of
+from zactor.topology.plugins.registry import place_of
+from zactor.topology.plugins.settings import typed_settings
 
 
 class _NotTried(Exception):

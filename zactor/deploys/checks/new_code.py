@@ -16,20 +16,21 @@ from zactor.actor import Actor, describe
 from zactor.clients.node_states import SILENT as SILENT
 from zactor.clients.node_states import report_of, states
 from zactor.clients.topology_client import TopologyClient
+from zactor.deploys.checks.reported_files import changed_files_of, files_here
+from zactor.deploys.code import kept_code
+from zactor.deploys.code.loaded_code import changed_files, checksum_of
+from zactor.deploys.rollout.changes import NodeChange, listing
 from zactor.errors import Failure, UserError
-from zactor.home.folders import Home, command_name
 from zactor.kernel.formats.machine_calls import machine_of
 from zactor.kernel.formats.reports import CodeReport
-from zactor.launchers.changes import NodeChange, listing
-from zactor.plugins import kept_code, registry
-from zactor.plugins.apart import apart, import_as_launched, within
-from zactor.plugins.loaded_code import changed_files, checksum_of
-from zactor.plugins.settings import convert_settings
+from zactor.live.home.folders import Home, command_name
+from zactor.telemetry.variables import SETUP
 from zactor.topology.instances import change_of, kinds_in, workflows_in
 from zactor.topology.model import GET_RESULT, Instance, Process, Topology
 from zactor.topology.placement import is_inline
-from zactor.tracing.variables import SETUP
-from zactor.upgrades.reported_files import changed_files_of, files_here
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.apart import apart, import_as_launched, within
+from zactor.topology.plugins.settings import convert_settings
 
 PATIENCE_S = 2.0
 """Extra seconds for a busy process to answer. A process that hangs must not delay the command that repairs it."""

@@ -14,9 +14,9 @@ import os
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from zactor.deploys.code.loaded_code import checksum_of
 from zactor.kernel.formats.reports import CodeReport
-from zactor.plugins.loaded_code import checksum_of
-from zactor.plugins.searches import module_files
+from zactor.topology.plugins.searches import module_files
 
 if TYPE_CHECKING:
     from zactor.topology.model import Process

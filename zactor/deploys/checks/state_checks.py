@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
-from zactor.home.folders import Home
 from zactor.launchers.state.memory import Consent
-from zactor.seams.seam import Seam
+from zactor.live.home.folders import Home
+from zactor.seams import Seam
 from zactor.topology.model import Topology
 
 if TYPE_CHECKING:

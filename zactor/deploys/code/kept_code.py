@@ -24,7 +24,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from zactor.errors import UserError
-from zactor.plugins import shipped
+from zactor.topology.plugins import shipped
 
 AnyPath: TypeAlias = str | os.PathLike[str]
 

@@ -31,8 +31,9 @@ from importlib.machinery import (
 from types import ModuleType
 from typing import Any
 
-from zactor.plugins import kept_code, searches, undeployed
-from zactor.plugins.kept_code import KeptCode
+from zactor.deploys.code import kept_code, undeployed
+from zactor.deploys.code.kept_code import KeptCode
+from zactor.topology.plugins import searches
 
 _LOADERS = (
     (ExtensionFileLoader, EXTENSION_SUFFIXES),

@@ -13,11 +13,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from zactor.plugins import kept_code
-from zactor.plugins.searches import absolute_folders, listed, missed
+from zactor.deploys.code import kept_code
 from zactor.system.checksum import crc32c
+from zactor.topology.plugins.searches import absolute_folders, listed, missed
 
-_OWN_FOLDER = Path(__file__).parents[1]
+_OWN_FOLDER = Path(__file__).parents[2]
 _SHIPPED_FOLDER = _OWN_FOLDER.with_name("nodes")
 _INSTALLED = {"site-packages", "dist-packages"}
 _OTHER_FOLDERS = tuple(f"{each}{os.sep}" for each in (_OWN_FOLDER, _SHIPPED_FOLDER, os.path.dirname(os.__file__)))

@@ -12,10 +12,10 @@ import sys
 from collections.abc import Iterator, Sequence
 from types import FrameType
 
-from zactor.plugins import searches
-from zactor.plugins.kept_code import KeptCode
-from zactor.plugins.loaded_code import is_of_library, note_file
-from zactor.values.phrases import first_few
+from zactor.deploys.code.kept_code import KeptCode
+from zactor.deploys.code.loaded_code import is_of_library, note_file
+from zactor.topology.plugins import searches
+from zactor.values.texts.phrases import first_few
 
 FILES_MAX = 100
 """Most files that are noted. A handler may load a file for each message."""

@@ -13,8 +13,8 @@ from typing import TypeAlias
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from zactor.plugins.apart import apart
 from zactor.topology.model import Instance, Process, Topology
+from zactor.topology.plugins.apart import apart
 
 Consents: TypeAlias = Mapping[str, tuple[str, ...]]
 """The fields that each node may drop."""
@@ -75,7 +75,7 @@ def without_revived(
 
 def _revived(processes: list[Process]) -> list[str]:
     from zactor.topology.instances import kinds_in
-    from zactor.values.droppable_fields import exists
+    from zactor.values.storing.droppable_fields import exists
 
     instances = _dropping(processes)
     kinds_in(processes, [each.name for each in instances])

@@ -15,17 +15,18 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from zactor.deploys.code import kept_code
+from zactor.deploys.code.kept_code import KeptCode, archive_of
+from zactor.deploys.code.loaded_code import is_of_library
 from zactor.errors import UserError
 from zactor.launchers.remote import sources
 from zactor.launchers.remote.sources import Shipment, origins_of
-from zactor.plugins import kept_code, registry, shipped
-from zactor.plugins.import_path import ImportPath
-from zactor.plugins.import_scan import top_level_names
-from zactor.plugins.kept_code import KeptCode, archive_of
-from zactor.plugins.loaded_code import is_of_library
-from zactor.plugins.module_names import folders_for, module_names
+from zactor.telemetry.variables import SETUP
 from zactor.topology.model import Topology
-from zactor.tracing.variables import SETUP
+from zactor.topology.plugins import registry, shipped
+from zactor.topology.plugins.import_path import ImportPath
+from zactor.topology.plugins.import_scan import top_level_names
+from zactor.topology.plugins.module_names import folders_for, module_names
 from zactor.units import format_size
 
 ENTRIES_MAX = 100_000

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from zactor.errors import UserError
 from zactor.topology.model import Env, Instance, NodeSpec, Process, Topology
 from zactor.topology.resizes import placed, predecessors
-from zactor.values.text import read_text
+from zactor.values.texts.text import read_text
 
 Steps = tuple[str | int, ...]
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from msgspec.structs import replace
 
-from zactor.launchers.releases.store import Release
+from zactor.deploys.releases.store import Release
 from zactor.topology.model import NodeSpec, Topology
 
 

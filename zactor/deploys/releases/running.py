@@ -6,14 +6,14 @@ import contextlib
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 
+from zactor.deploys.code.kept_code import DamagedCode, KeptCode
+from zactor.deploys.code.loaded_code import checksum_of
+from zactor.deploys.releases.gathering import PresentCode
+from zactor.deploys.releases.kept_topology import without_secrets
+from zactor.deploys.releases.store import DONE, FAILED, Release, ReleaseStore
 from zactor.errors import UserError
-from zactor.home.folders import Home, Late, file_of
-from zactor.launchers.releases.gathering import PresentCode
-from zactor.launchers.releases.kept_topology import without_secrets
-from zactor.launchers.releases.store import DONE, FAILED, Release, ReleaseStore
 from zactor.live.assignment import CodePlace
-from zactor.plugins.kept_code import DamagedCode, KeptCode
-from zactor.plugins.loaded_code import checksum_of
+from zactor.live.home.folders import Home, Late, file_of
 from zactor.topology.model import Process, Topology, keeps_code
 from zactor.topology.placement import is_inline
 

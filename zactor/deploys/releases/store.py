@@ -1,6 +1,6 @@
-"""The folder `releases/` in the home of a topology.
+"""The folder `deploys/releases/` in the home of a topology.
 
-- `code/ID.zip` is kept code (`zactor.plugins.kept_code`). Each process of a topology names its code by the id.
+- `code/ID.zip` is kept code (`zactor.deploys.code.kept_code`). Each process of a topology names its code by the id.
   `code/ID.written` lists the modules that its processes have generated.
 - `N.json` is a `Release`: what a command set out to run, and how that ended. The command writes it.
 - `accepted.json` is what has really started, also halfway through a deploy. The launcher writes it.
@@ -27,16 +27,16 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from zactor.deploys.code.kept_code import DamagedCode, KeptCode
+from zactor.deploys.releases.dropped import Consents, consents_after, consents_of, with_consents, without_consents
+from zactor.deploys.releases.kept_topology import without_secrets
+from zactor.deploys.rollout.changes import differences
 from zactor.errors import UserError
-from zactor.home.folders import Home, Late, command_name
-from zactor.home.locks import FileLock, content_if_held
-from zactor.launchers.changes import differences
-from zactor.launchers.releases.dropped import Consents, consents_after, consents_of, with_consents, without_consents
-from zactor.launchers.releases.kept_topology import without_secrets
-from zactor.plugins.kept_code import DamagedCode, KeptCode
+from zactor.live.home.folders import Home, Late, command_name
+from zactor.live.home.locks import FileLock, content_if_held
 from zactor.storage.atomic import make_folders, write_whole
 from zactor.topology.model import Process, Topology, node_name
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 from zactor.version import VERSION
 
 RELEASES_KEPT = 20

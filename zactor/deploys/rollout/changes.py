@@ -15,13 +15,13 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.message import CLIENT_NUMBER
-from zactor.plugins.registry import did_you_mean
 from zactor.supervision import Supervision
 from zactor.topology.model import Instance, Process, Restart, Topology, node_name
+from zactor.topology.plugins.registry import did_you_mean
 from zactor.topology.resizes import placed
 from zactor.units import format_duration
-from zactor.values.phrases import first_few, shortened
-from zactor.values.text import common_length
+from zactor.values.texts.phrases import first_few, shortened
+from zactor.values.texts.text import common_length
 
 VALUE_LENGTH_MAX = 60
 """Most characters of a value in the text of a change."""

@@ -2,7 +2,7 @@
 
 A change that removes no actor from a kind is a single step. Otherwise the new actors start and join first, so that they
 can take over. Then the kinds let the old actors go, and only the last step stops anything
-(`zactor.replication.resizing`).
+(`zactor.replication.members.resizing`).
 """
 
 from __future__ import annotations
@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple, Self
 
+from zactor.deploys.rollout.changes import NodeChange
+from zactor.deploys.rollout.group_turns import GroupTurns
+from zactor.deploys.rollout.resizer import STOPPED, Resizer
+from zactor.deploys.rollout.rolling import Turns, holding_back, not_restarted, sharded, to_empty
 from zactor.errors import UserError
-from zactor.home.folders import command_name
-from zactor.launchers.changes import NodeChange
-from zactor.launchers.group_turns import GroupTurns
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.resizer import STOPPED, Resizer
-from zactor.launchers.rolling import Turns, holding_back, not_restarted, sharded, to_empty
 from zactor.launchers.state.memory import Consent
 from zactor.launchers.state.plan import StatePlan, Wish
+from zactor.live.home.folders import command_name
 from zactor.topology.model import Topology, node_name
 from zactor.topology.placement import staying
 from zactor.topology.resizes import Resize, placed, predecessors, resizes, widened

@@ -1,4 +1,4 @@
-"""The turns of the peers of Raft and Paxos groups in a rolling restart. `zactor.replication.restarting` answers.
+"""The turns of the peers of Raft and Paxos in a rolling restart. `zactor.replication.members.restarting` answers.
 
 Peers that have halted or differ go first, since the restart may be their repair. The leader goes last, so that the
 leadership moves only once, and clients get the answers of the old code until the new code has been compared with it.
@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
+from zactor.deploys.rollout.resizer import Resizer, refused_turn
+from zactor.deploys.rollout.rolling import Turns
 from zactor.launchers.process_state import RequestOutcome
-from zactor.launchers.resizer import Resizer, refused_turn
-from zactor.launchers.rolling import Turns
-from zactor.replication.resizing import MayRestart, PeerStanding
+from zactor.replication.members.resizing import MayRestart, PeerStanding
 from zactor.topology.groups import groups_of
 from zactor.topology.model import Topology, node_name
 

@@ -9,15 +9,24 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from typing import Any, Self
 
 from zactor.actor import Actor
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import Refused, Unhandled, UserError
-from zactor.home.folders import command_name
 from zactor.kernel.cell import Wait
-from zactor.launchers.changes import listing
 from zactor.launchers.process_state import RequestOutcome
 from zactor.live.book import Book
+from zactor.live.home.folders import command_name
 from zactor.live.world import LiveWorld
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS, Message, Ref
-from zactor.replication.resizing import ROUND_S, LetGo, MayGo, MayRestart, ResizeVerdict, StepAside, Welcome, decide
+from zactor.replication.members.resizing import (
+    ROUND_S,
+    LetGo,
+    MayGo,
+    MayRestart,
+    ResizeVerdict,
+    StepAside,
+    Welcome,
+    decide,
+)
 from zactor.storage.durable_states import durable_states
 from zactor.topology.resizes import Resize
 

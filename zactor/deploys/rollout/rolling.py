@@ -1,10 +1,10 @@
 """Rolling restarts: the processes of a sharded node, of a pool's workers and of a group's peers restart one at a time.
 
 This module only computes the turns; `Run.take_turns` carries them out. A process first hands over the shards that it
-leads, and waits until the other processes can do without it (`zactor.replication.resizing.StepAside`). Balancers drain
-a worker first, and `group_turns.py` asks the peers. A process that does not run has nothing to hand over, and does not
-wait for a turn. Such a process starts first, and `halts.py` decides whether its failure keeps the others from their
-turns.
+leads, and waits until the other processes can do without it (`zactor.replication.members.resizing.StepAside`).
+Balancers drain a worker first, and `group_turns.py` asks the peers. A process that does not run has nothing to hand
+over, and does not wait for a turn. Such a process starts first, and `halts.py` decides whether its failure keeps the
+others from their turns.
 """
 
 from __future__ import annotations

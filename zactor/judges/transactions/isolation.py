@@ -23,7 +23,7 @@ from zactor.judges.transactions.lists import steps_text, transactions_in
 from zactor.judges.transactions.unread import OutOfSteps, hopeless_orders
 from zactor.judges.transactions.versions import UNREAD, Anomaly, VersionOrders
 from zactor.judges.verdict import Verdict, VerdictWithTexts
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 READ_COMMITTED = "read-committed"
 SNAPSHOT_ISOLATION = "snapshot-isolation"

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.judges.history import Call, Operation, WrongOperation
-from zactor.values.phrases import shortened
+from zactor.values.texts.phrases import shortened
 
 LIST_APPEND = "list-append"
 """The name of the model for transactions that read lists and append to them."""

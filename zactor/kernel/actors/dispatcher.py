@@ -35,8 +35,8 @@ from zactor.kernel.observers import IGNORE
 from zactor.kernel.tracing import enter_batch
 from zactor.kernel.versions import read_for, read_message, twin_of
 from zactor.message import BUILT_IN, Opaque, format_id
-from zactor.values.bulk import copied_pieces, take_apart
-from zactor.values.codec import encoded
+from zactor.values.wire.bulk import copied_pieces, take_apart
+from zactor.values.wire.codec import encoded
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -25,7 +25,7 @@ from zactor.kernel.formats.work import THREADS_LEFT
 from zactor.kernel.hooks import report_raised
 from zactor.message import BUILT_IN, Message, decoder, format_id
 from zactor.system.stacks import suspended_calls
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 from zactor.world import InThread, Iterate
 
 if TYPE_CHECKING:

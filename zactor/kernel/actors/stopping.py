@@ -21,7 +21,7 @@ from zactor.kernel.cell import Cell, JobAsk, Mail, Task, is_told_by_another, mai
 from zactor.message import is_repeated
 from zactor.supervision import FAILED, STOPPED_BY_ITSELF
 from zactor.units import format_duration
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -28,7 +28,7 @@ from zactor.kernel.cell import FAILURES, FINISHING, NOTHING, ON_STOP, WITHDRAWN,
 from zactor.kernel.formats.timeline import AWAITING, FINISHED, HANDLER, HOLDING, SUSPENDED
 from zactor.kernel.tracing import enter
 from zactor.message import Envelope, Ref, format_id, is_stream
-from zactor.values.error_texts import shown_error
+from zactor.values.secrets.error_texts import shown_error
 from zactor.world import Call, InThread
 
 if TYPE_CHECKING:

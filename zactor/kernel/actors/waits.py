@@ -24,14 +24,14 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.errors import AskTimeout, DiskFailed, is_own_module
-from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.actors.tasks import resume
 from zactor.kernel.cell import FINISHING, NOTHING, Cell, DiskState, Firings, Mail, Wait
 from zactor.kernel.formats.timeline import SLEEP, STALL_NS, SYNC
 from zactor.kernel.formats.wire import ENDLESS_NS
 from zactor.message import BUILT_IN, Message, Opaque, Ref, detached, format_id, no_handler
-from zactor.tracing.current import outgoing
+from zactor.telemetry.current import outgoing
 from zactor.world import Call, DiskOperation, Given, InThread, Operation, Remove, Rename, Say, Sync, SyncFolder, Threads
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Corrupt, Dis
 from zactor.kernel.cell import Cell, JobAsk, Mail, is_shielded, sender_name, without_ask
 from zactor.kernel.formats.wire import ACCEPTANCE, ENDLESS_NS, JOB, PATIENT, SHIELDED
 from zactor.message import Opaque, format_id
-from zactor.values.error_texts import shown_error
+from zactor.values.secrets.error_texts import shown_error
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

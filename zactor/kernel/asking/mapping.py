@@ -34,7 +34,7 @@ from zactor.kernel.cell import FAILURES, Cell, Wait, without_ask
 from zactor.kernel.formats.wire import PATIENT, REPEATED
 from zactor.message import Message, Ref, detached, is_idempotent, is_stream
 from zactor.units import TimeSpan, to_ns
-from zactor.values.plain import Unkeepable
+from zactor.values.wire.plain import Unkeepable
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

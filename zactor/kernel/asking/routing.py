@@ -18,7 +18,7 @@ from zactor.kernel.cell import Cell, Mail, Wait, WaitingSender
 from zactor.kernel.connections.link import PeerLink
 from zactor.kernel.formats.wire import Letter
 from zactor.message import Message, Ref
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -22,7 +22,7 @@ from zactor.kernel.formats.wire import FRAME_LETTERS, Frame, Letter, decode_fram
 from zactor.message import MESSAGE_SIZE_MAX, UNDECODABLE, decoder, encode
 from zactor.system.buffer_pool import BUFFERS
 from zactor.system.checksum import crc32c
-from zactor.values.bulk import BULK_BYTES_MAX
+from zactor.values.wire.bulk import BULK_BYTES_MAX
 
 LARGE = "$large"
 FRAGMENT = "$fragment"

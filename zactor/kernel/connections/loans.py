@@ -48,7 +48,7 @@ class LentBlock(Protocol):
 
 
 class Lender(Protocol):
-    """The pool of this process: `zactor/live/block_pool.py`."""
+    """The pool of this process: `zactor/live/net/block_pool.py`."""
 
     def lend(self, readers: Sequence[Hashable], size: int) -> LentBlock | None: ...
     def take_back(self, reader: Hashable, block_id: bytes, *, is_reusable: bool) -> None: ...
@@ -56,13 +56,13 @@ class Lender(Protocol):
 
 
 class Borrower(Protocol):
-    """The blocks of other processes: `zactor/live/shared_memory.py`."""
+    """The blocks of other processes: `zactor/live/net/shared_memory.py`."""
 
     def read(self, block_id: bytes, on_gone: Callable[[bool], None]) -> memoryview | None: ...
 
 
 class SharedMemory(Protocol):
-    """The shared memory of a world that has any: `zactor/live/shared_memory.py`."""
+    """The shared memory of a world that has any: `zactor/live/net/shared_memory.py`."""
 
     reaches: Callable[[str], bool]
 

@@ -8,14 +8,14 @@ from typing import Any
 
 from zactor import errors
 from zactor.actor import Actor, describe
-from zactor.contracts.model import FailureContract, LayoutParts, MessageContract, NodeContract
-from zactor.contracts.outputs import declared_parts, form_of
-from zactor.contracts.schemas import docstring_of, schema_of
 from zactor.declarations import by_names
 from zactor.errors import Failure
+from zactor.kernel.contracts.model import FailureContract, LayoutParts, MessageContract, NodeContract
+from zactor.kernel.contracts.outputs import declared_parts, form_of
+from zactor.kernel.contracts.schemas import docstring_of, schema_of
 from zactor.message import Message, Opaque, Ref, is_stream, item_type
-from zactor.values.secret import holds_secret
-from zactor.values.type_descriptions import describe_type
+from zactor.values.secrets.secret import holds_secret
+from zactor.values.types.type_descriptions import describe_type
 
 
 @functools.lru_cache(maxsize=1024)

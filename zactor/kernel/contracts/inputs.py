@@ -1,7 +1,7 @@
 """Turns the body of a caller's request into a message. Each error has the path of the wrong field.
 
 Input from outside is validated here, at the edge, and the validators of models run only this once.
-`zactor.values.converting` has the rules for each type.
+`zactor.values.input.converting` has the rules for each type.
 """
 
 from __future__ import annotations
@@ -14,14 +14,15 @@ from typing import Any
 
 import msgspec
 
-from zactor.contracts.model import BodyFormat
-from zactor.values import arrays, words
-from zactor.values.classes import constant_defaults_of, field_names
-from zactor.values.comparing import same
-from zactor.values.converting import Converter, FieldPath, WrongValueError, problem_in
-from zactor.values.secret import parts_in
-from zactor.values.shapes import cached_by_type
-from zactor.values.type_descriptions import describe_type
+from zactor.kernel.contracts.model import BodyFormat
+from zactor.values.arrays import arrays
+from zactor.values.input import words
+from zactor.values.input.converting import Converter, FieldPath, WrongValueError, problem_in
+from zactor.values.secrets.secret import parts_in
+from zactor.values.types.classes import constant_defaults_of, field_names
+from zactor.values.types.comparing import same
+from zactor.values.types.shapes import cached_by_type
+from zactor.values.types.type_descriptions import describe_type
 
 TEXT_LENGTH_MAX = 300
 """The most characters of an error's reason, and of one step in its path. Both may repeat the caller's input."""

@@ -10,7 +10,7 @@ from typing import Any, Literal, TypeAlias
 import msgspec
 
 from zactor.message import Message
-from zactor.values.secret import Secret
+from zactor.values.secrets.secret import Secret
 
 Schema: TypeAlias = dict[str, Any]
 """A JSON Schema (draft 2020-12) that is complete: each `$ref` points into the schema's own `$defs`."""

@@ -13,18 +13,19 @@ from typing import Any, Literal, Never
 
 import msgspec
 
-from zactor.contracts.model import DeclaredPart
 from zactor.errors import warn_user
-from zactor.values import models, words
-from zactor.values.codec import PLAIN
-from zactor.values.fields import tag_of
-from zactor.values.renames import former_names_of
-from zactor.values.secret import BLANK, hidden, holds_secret, is_secret
-from zactor.values.shapes import (
+from zactor.kernel.contracts.model import DeclaredPart
+from zactor.values.input import words
+from zactor.values.secrets.secret import BLANK, hidden, holds_secret, is_secret
+from zactor.values.storing.renames import former_names_of
+from zactor.values.types import models
+from zactor.values.types.fields import tag_of
+from zactor.values.types.shapes import (
     is_model,
     is_struct,
 )
-from zactor.values.type_descriptions import SORTS_WITH_FIELDS, TYPES_MAX, TypeDescription, describe_type
+from zactor.values.types.type_descriptions import SORTS_WITH_FIELDS, TYPES_MAX, TypeDescription, describe_type
+from zactor.values.wire.codec import PLAIN
 
 _as_text = words.plain_or(str)
 _ANY = describe_type(Any)

@@ -25,20 +25,20 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.contracts.model import Schema
-from zactor.contracts.outputs import rendered
-from zactor.values import rules
-from zactor.values.classes import base_of
-from zactor.values.fields import (
+from zactor.kernel.contracts.model import Schema
+from zactor.kernel.contracts.outputs import rendered
+from zactor.values.secrets.secret import holds_secret, is_secret
+from zactor.values.types import rules
+from zactor.values.types.classes import base_of
+from zactor.values.types.fields import (
     has_named_fields,
     is_collection,
     limits_of,
     tag_of,
     union_arms,
 )
-from zactor.values.secret import holds_secret, is_secret
-from zactor.values.shapes import Bulk, Ref, class_of, is_model, resolved, unit_of
-from zactor.values.type_descriptions import FieldDescription, describe_type
+from zactor.values.types.shapes import Bulk, Ref, class_of, is_model, resolved, unit_of
+from zactor.values.types.type_descriptions import FieldDescription, describe_type
 
 DEFS = "#/$defs/"
 

@@ -2,7 +2,7 @@
 
 One slow handler stops the heartbeats of the whole process, and each shard would elect a new leader for nothing. A
 longer election timeout would slow every real failover. So the world sends a `BusySign` from outside of the loop: live,
-from a thread (`zactor.live.watchdog`). A process that is paused or cut off sends no sign.
+from a thread (`zactor.live.monitoring.watchdog`). A process that is paused or cut off sends no sign.
 
 A sign decides nothing about data. A sign only delays an election, and the loss of the session.
 """

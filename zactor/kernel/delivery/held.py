@@ -178,7 +178,7 @@ class HeldMessages:
         if at_most != self.at_most:
             self.at_most = at_most
             fields = {"at_most": at_most, "incarnation": self._kernel.incarnation}
-            self._kernel.world.log("info", "", "messages_held", fields)  # read by `debug/dead_letters.py`
+            self._kernel.world.log("info", "", "messages_held", fields)  # read by `debug/runs/dead_letters.py`
 
 
 def _batch_max(cell: Cell) -> int:

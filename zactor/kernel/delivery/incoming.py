@@ -46,9 +46,9 @@ from zactor.kernel.formats.wire import (
 )
 from zactor.kernel.versions import decoder_of_several, find_handler, other_sort, read_answer, read_for
 from zactor.message import BUILT_IN, UNDECODABLE, Opaque, decoder
-from zactor.values.classes import without_imports
-from zactor.values.codec import read
-from zactor.values.error_texts import failure_of
+from zactor.values.secrets.error_texts import failure_of
+from zactor.values.types.classes import without_imports
+from zactor.values.wire.codec import read
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -45,10 +45,10 @@ from zactor.kernel.formats.wire import (
 from zactor.kernel.queries import capacity
 from zactor.kernel.queries.work import FullMailboxes
 from zactor.message import NAME_LENGTH_MAX, Opaque, Ref, detached
-from zactor.values.bulk import Piece, copied_pieces, take_apart
-from zactor.values.codec import SCALARS
-from zactor.values.error_texts import wire_form
-from zactor.values.packing import for_gateway
+from zactor.values.secrets.error_texts import wire_form
+from zactor.values.wire.bulk import Piece, copied_pieces, take_apart
+from zactor.values.wire.codec import SCALARS
+from zactor.values.wire.packing import for_gateway
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -2,7 +2,7 @@
 
 A replay runs one actor in a real kernel. Nothing that this actor does may reach another actor, and nothing may come
 back but what the recording has. So the parts of the kernel make each such call through `Kernel.surroundings`. An
-ordinary kernel has `RealSurroundings`, and a replay brings its own (`zactor/debug/surroundings.py`).
+ordinary kernel has `RealSurroundings`, and a replay brings its own (`zactor/debug/replays/surroundings.py`).
 
 A call that only sends a control letter to another process needs no member here, since the kernel of a replay knows no
 other process.
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
     from zactor.kernel.topics.publishing import FanOut
     from zactor.message import Ref
-    from zactor.values.bulk import Piece
+    from zactor.values.wire.bulk import Piece
     from zactor.world import Write
 
 

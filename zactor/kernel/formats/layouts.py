@@ -30,11 +30,9 @@ from zactor.kernel.formats.matching import Mapper, VersionMatch, field_sources
 from zactor.kernel.formats.type_tables import FieldEntry, TypeEntry, TypeTable
 from zactor.message import UNSIGNED, Message, is_repeated
 from zactor.system.checksum import crc32c
-from zactor.values.classes import is_shipped
-from zactor.values.codec import Pack, decoder, encode, encoded, extension, packer, read
-from zactor.values.reading import is_beyond_c
-from zactor.values.sent_changes import omitted_defaults
-from zactor.values.shapes import (
+from zactor.values.storing.sent_changes import omitted_defaults
+from zactor.values.types.classes import is_shipped
+from zactor.values.types.shapes import (
     Bulk,
     Ref,
     bare,
@@ -45,7 +43,9 @@ from zactor.values.shapes import (
     is_array_type,
     is_struct,
 )
-from zactor.values.type_descriptions import TypeDescription, describe_type
+from zactor.values.types.type_descriptions import TypeDescription, describe_type
+from zactor.values.wire.codec import Pack, decoder, encode, encoded, extension, packer, read
+from zactor.values.wire.reading import is_beyond_c
 
 LAYOUT_BYTES_MAX = 16 << 10
 """A longer layout is not sent. Only readers with the same version understand such a message."""

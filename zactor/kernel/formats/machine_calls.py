@@ -17,13 +17,13 @@ import msgspec
 from zactor.errors import Failure
 from zactor.kernel.formats.layouts import LayoutMismatch, answer_layout, layout_of, mapping_decoder, reading
 from zactor.message import Message
-from zactor.values.classes import constant_defaults_of
-from zactor.values.codec import UNDECODABLE, check_readable, decoder, encode, encoded, packed, packer, read
-from zactor.values.comparing import same
-from zactor.values.error_texts import failure_of, wire_form
-from zactor.values.secret import parts_in
-from zactor.values.shapes import is_model
-from zactor.values.stored import has_objects
+from zactor.values.secrets.error_texts import failure_of, wire_form
+from zactor.values.secrets.secret import parts_in
+from zactor.values.storing.stored import has_objects
+from zactor.values.types.classes import constant_defaults_of
+from zactor.values.types.comparing import same
+from zactor.values.types.shapes import is_model
+from zactor.values.wire.codec import UNDECODABLE, check_readable, decoder, encode, encoded, packed, packer, read
 
 
 class MachineCall(msgspec.Struct, frozen=True, array_like=True, gc=False):

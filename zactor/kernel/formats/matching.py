@@ -28,13 +28,13 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from zactor.kernel.formats.type_tables import TypeEntry, TypeTable
-from zactor.values.members import EnumVersions, UnknownMember
-from zactor.values.models import has_validators
-from zactor.values.packing import packed
-from zactor.values.plain import INTEGER, UNDECODABLE, Unkeepable, decode_any, encoded, unchanged
-from zactor.values.reading import reader_of
-from zactor.values.renames import matched_names
-from zactor.values.type_descriptions import FieldDescription
+from zactor.values.storing.members import EnumVersions, UnknownMember
+from zactor.values.storing.renames import matched_names
+from zactor.values.types.models import has_validators
+from zactor.values.types.type_descriptions import FieldDescription
+from zactor.values.wire.packing import packed
+from zactor.values.wire.plain import INTEGER, UNDECODABLE, Unkeepable, decode_any, encoded, unchanged
+from zactor.values.wire.reading import reader_of
 
 Mapper: TypeAlias = Callable[[Any], Any]
 

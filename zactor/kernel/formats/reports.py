@@ -125,7 +125,7 @@ class ActorReport(TypedDict):
 
 
 class CodeReport(TypedDict, total=False):
-    """The users' code that a live process has loaded. `zactor.upgrades` compares it with the source."""
+    """The users' code that a live process has loaded. `zactor.deploys.checks` compares it with the source."""
 
     code: dict[str, int]  # checksums by module
     files: dict[str, int | None]  # checksums by path

@@ -11,9 +11,9 @@ from typing import Any
 
 import msgspec
 
-from zactor.values.sent_changes import omitted_defaults
-from zactor.values.shapes import Bulk, type_text
-from zactor.values.type_descriptions import SORTS_WITH_FIELDS, TYPES_MAX, TypeDescription, describe_type
+from zactor.values.storing.sent_changes import omitted_defaults
+from zactor.values.types.shapes import Bulk, type_text
+from zactor.values.types.type_descriptions import SORTS_WITH_FIELDS, TYPES_MAX, TypeDescription, describe_type
 
 
 class FieldEntry(msgspec.Struct, array_like=True, omit_defaults=True):

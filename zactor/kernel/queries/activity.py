@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from zactor.kernel.actors.waits import timer_name
 from zactor.kernel.cell import Cell
 from zactor.kernel.formats.work import ActorActivity, PublicationReport, SubscriptionReport, TimerReport
-from zactor.values.phrases import shortened
-from zactor.values.text import readable
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.text import readable
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

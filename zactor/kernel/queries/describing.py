@@ -4,7 +4,7 @@ A command could import the user's files, but these may be on another host, slow 
 code. So the node's own process converts: `Describe` lists the messages, `Write` encodes a message from arguments, and
 `Show` converts the answer to JSON. The client sends the encoded message as an ordinary `Opaque`.
 
-Gateways have three similar queries: see `zactor.contracts`. The kernel answers at once, and no actor notices.
+Gateways have three similar queries: see `zactor.kernel.contracts`. The kernel answers at once, and no actor notices.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from zactor.kernel.queries.descriptions import (
 )
 from zactor.kernel.versions import read_answer
 from zactor.message import Message, Opaque, decoder
-from zactor.values.codec import encoded
-from zactor.values.text import readable
+from zactor.values.texts.text import readable
+from zactor.values.wire.codec import encoded
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel
@@ -132,7 +132,7 @@ def _on_command(
 
 def _on_gateway(kernel: Kernel, wire: str, link: PeerLink, _target: str, _sender: str, letter: Letter) -> None:
     """Answer a query of a gateway. A client with a client key may not send these queries."""
-    from zactor.contracts.model import QUERIES  # only a process behind a gateway loads them
+    from zactor.kernel.contracts.model import QUERIES  # only a process behind a gateway loads them
 
     query = decoder(QUERIES[wire])(letter.body)
     cell = kernel.cells.get(query.node)
@@ -151,10 +151,10 @@ def _on_gateway(kernel: Kernel, wire: str, link: PeerLink, _target: str, _sender
 
 
 def _for_gateway(cell: Cell, query: Any) -> object:
-    from zactor.contracts import describe as contracts
-    from zactor.contracts.inputs import WrongField, accepted
-    from zactor.contracts.model import Acceptance, AcceptFields, GetContract, WireValue
-    from zactor.contracts.outputs import rendered
+    from zactor.kernel.contracts import describe as contracts
+    from zactor.kernel.contracts.inputs import WrongField, accepted
+    from zactor.kernel.contracts.model import Acceptance, AcceptFields, GetContract, WireValue
+    from zactor.kernel.contracts.outputs import rendered
 
     kind: Any = cell.kind
     if isinstance(query, GetContract):

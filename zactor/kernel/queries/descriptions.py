@@ -15,12 +15,12 @@ from zactor.errors import Failure, Refused, UserError
 from zactor.kernel.formats.layouts import Layout, layout_of
 from zactor.kernel.formats.machine_calls import level_of
 from zactor.message import Message, Opaque, is_stream, item_type
-from zactor.values import words
-from zactor.values.codec import encoded, packed
-from zactor.values.exact import exact_json
-from zactor.values.secret import BLANK, Secret, holds_secret, is_secret
-from zactor.values.shapes import arms_of, bare
-from zactor.values.text import did_you_mean, join
+from zactor.values.input import words
+from zactor.values.input.exact import exact_json
+from zactor.values.secrets.secret import BLANK, Secret, holds_secret, is_secret
+from zactor.values.texts.text import did_you_mean, join
+from zactor.values.types.shapes import arms_of, bare
+from zactor.values.wire.codec import encoded, packed
 
 Takes: TypeAlias = Literal["bytes", "secret", "text", "word"]
 """How a field takes the content of a file: unchanged, as a text without the line end, as a text, or as one word."""

@@ -19,9 +19,9 @@ from zactor.kernel.events import user_code
 from zactor.kernel.formats.reports import ActorReport, LinkReport, ProcessInspection, TotalsReport
 from zactor.kernel.formats.work import A_THREAD, A_TIMER
 from zactor.message import format_id
-from zactor.values.error_texts import shown_error
-from zactor.values.phrases import shortened
-from zactor.values.text import readable
+from zactor.values.secrets.error_texts import shown_error
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.text import readable
 from zactor.version import VERSION
 from zactor.world import Call, Hear, InThread, Listen
 

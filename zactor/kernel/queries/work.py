@@ -25,8 +25,8 @@ from zactor.kernel.queries.activity import activities_of
 from zactor.kernel.queries.inspection import awaited
 from zactor.message import Opaque, format_id
 from zactor.system.stacks import suspended_calls
-from zactor.values.phrases import shortened
-from zactor.values.text import readable
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.text import readable
 from zactor.world import InThread
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from zactor.kernel.formats.layouts import Layout, answer_layout
 from zactor.kernel.formats.wire import LETTER_BYTES
 from zactor.kernel.versions import read_answer
 from zactor.message import MESSAGE_SIZE_MAX, Opaque, decoder, item_type
-from zactor.values.codec import encode
+from zactor.values.wire.codec import encode
 
 WINDOW_ITEMS = 256
 WINDOW_BYTES = 1 << 20

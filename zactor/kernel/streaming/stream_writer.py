@@ -36,7 +36,7 @@ from zactor.kernel.streaming.stream_parts import (
     joined,
 )
 from zactor.kernel.tap import digest_of
-from zactor.values.codec import SCALARS, encoded
+from zactor.values.wire.codec import SCALARS, encoded
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -45,6 +45,7 @@ from zactor.message import (
     decoder,
     detached,
 )
+from zactor.telemetry.current import outgoing
 from zactor.topics import (
     PATTERN_LENGTH_MAX,
     Interests,
@@ -57,10 +58,9 @@ from zactor.topics import (
     key_of,
     wants,
 )
-from zactor.tracing.current import outgoing
-from zactor.values.bulk import Piece, copied_pieces, take_apart
-from zactor.values.codec import encoded, packer
-from zactor.values.notes import own_size
+from zactor.values.wire.bulk import Piece, copied_pieces, take_apart
+from zactor.values.wire.codec import encoded, packer
+from zactor.values.wire.notes import own_size
 
 if TYPE_CHECKING:
     from zactor.kernel.scheduler import Kernel

@@ -16,12 +16,12 @@ from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.home.folders import Late
 from zactor.launchers.backup.minorities import needed
 from zactor.launchers.process_state import LaunchedProcess
 from zactor.launchers.stops import Until
-from zactor.live.cow_snapshot import ImageStep, forget_all_images
+from zactor.live.home.folders import Late
 from zactor.live.process import ProcessReport
+from zactor.live.state.cow_snapshot import ImageStep, forget_all_images
 from zactor.topology.model import Topology
 
 PATIENCE_S = (0.05, 0.1, 0.2, 0.4, 0.8)

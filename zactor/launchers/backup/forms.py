@@ -15,12 +15,12 @@ from typing import Protocol, TypeAlias
 import msgspec
 
 from zactor.errors import Corrupt, UserError
-from zactor.home.folders import Home
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of
 from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, place_of
 from zactor.launchers.state.plan import misfits
-from zactor.seams.seam import Seam
+from zactor.live.home.folders import Home
+from zactor.seams import Seam
 from zactor.storage.durable_states import durable_states, homes_in
 from zactor.storage.statefolder import is_same_kind
 from zactor.topology.model import Instance, Topology, node_name

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from zactor.errors import Refused
-from zactor.home.folders import Home, make_folder
-from zactor.seams.seam import Seam
+from zactor.live.home.folders import Home, make_folder
+from zactor.seams import Seam
 from zactor.storage.atomic import sync, write_whole
 from zactor.topology.model import Instance, Topology
 

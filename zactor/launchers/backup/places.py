@@ -22,14 +22,14 @@ from types import SimpleNamespace
 from typing import IO, Any, TypeAlias, cast
 
 from zactor.errors import Refused, UserError, ZactorError
-from zactor.home.folders import make_folder
-from zactor.home.scratch import remove_abandoned, scratch_folder
 from zactor.launchers.backup.archive import ABOUT, STATE, read_save, write_all
 from zactor.launchers.backup.tarstream import unpack, write_new
-from zactor.live.cow_snapshot import PIECE_SIZE
-from zactor.plugins.libraries import installer, require_libraries
+from zactor.live.home.folders import make_folder
+from zactor.live.home.scratch import remove_abandoned, scratch_folder
+from zactor.live.state.cow_snapshot import PIECE_SIZE
 from zactor.storage.atomic import make_folders, new_file
-from zactor.values.urls import is_url, masked
+from zactor.topology.plugins.libraries import installer, require_libraries
+from zactor.values.secrets.urls import is_url, masked
 
 STANDARD = "-"
 

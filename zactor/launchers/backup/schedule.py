@@ -14,7 +14,7 @@ from zactor.launchers import systemd
 from zactor.launchers.backup.places import local_path
 from zactor.topology.model import Topology
 from zactor.units import parse_duration
-from zactor.values.urls import is_misspelled_url, is_url, masked
+from zactor.values.secrets.urls import is_misspelled_url, is_url, masked
 
 DAILY_HOUR = 3
 """The hour of a daily save, when most services are quiet."""

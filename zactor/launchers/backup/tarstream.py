@@ -26,7 +26,7 @@ from zactor.launchers.backup.archive import (
     marked,
     write_all,
 )
-from zactor.live.cow_snapshot import SizedPieces
+from zactor.live.state.cow_snapshot import SizedPieces
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
 from zactor.storage.tar_reader import DamagedArchive, TarReader
 from zactor.system.checksum import crc32c

@@ -22,15 +22,15 @@ from typing import IO, Protocol, Self
 import msgspec
 
 from zactor.errors import Corrupt, UserError
-from zactor.home.folders import FIRST_FOLDER, Home
 from zactor.launchers.backup.archive import Replacement
 from zactor.launchers.remote import ssh
 from zactor.launchers.remote.connection import is_this_computer, words_for
 from zactor.launchers.remote.protocol import STATE_MODE
 from zactor.launchers.state.files import Files, StateFiles, StateJob, StateJobResult
 from zactor.launchers.state.memory import StatePlace
-from zactor.live.cow_snapshot import Image, SizedPieces, forget_all_images
-from zactor.live.stamps import STAMP
+from zactor.live.home.folders import FIRST_FOLDER, Home
+from zactor.live.state.cow_snapshot import Image, SizedPieces, forget_all_images
+from zactor.live.state.stamps import STAMP
 from zactor.storage.setbacks import SETBACK
 from zactor.storage.statefolder import DURABLE, REHEARSAL, durable_folder
 from zactor.topology.model import Topology

@@ -10,15 +10,15 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import Corrupt
-from zactor.home.folders import CLUSTER
 from zactor.launchers.backup.archive import SaveHead
 from zactor.launchers.backup.forms import sharded_saves
-from zactor.launchers.changes import listing
-from zactor.plugins import registry
+from zactor.live.home.folders import CLUSTER
 from zactor.storage.journal import HEADER, SIGNED, TORN_SIZE_MAX, holds_record, origin_of, scan
 from zactor.storage.length import LENGTH, JournalLength, describe_loss, length_in
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
+from zactor.topology.plugins import registry
 
 _VERIFY_CHUNK = "nodes.files.chunks:verified_file"
 _NUMBERED = re.compile(r"(journal|snapshot)\.([0-9]+)")
@@ -90,7 +90,7 @@ class StateVerifier:
         if not is_ours:
             return
         self._sizes[folder][name] = size
-        is_cut = is_snapshot and not last.startswith(b"e")  # see `replication/snapshots.py`
+        is_cut = is_snapshot and not last.startswith(b"e")  # see `replication/log/snapshots.py`
         is_damaged = bool(rest or is_cut) if is_whole else holds_record(rest)
         if is_damaged:
             found_in = self._damage if size or not is_whole else self._damage_of_logs

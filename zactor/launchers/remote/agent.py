@@ -33,9 +33,8 @@ from typing import Any
 
 import msgspec
 
+from zactor.deploys.code.kept_code import KeptCode, archive_of
 from zactor.errors import UserError
-from zactor.home.folders import AgentHome, file_of
-from zactor.home.runfiles import RunFiles
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.local import HOST_LOST, Child, Local
 from zactor.launchers.remote import paths
@@ -52,13 +51,14 @@ from zactor.launchers.remote.sources import checksum
 from zactor.launchers.remote.stream import GARBLED, Garbled
 from zactor.live.assignment import CodePlace, Command
 from zactor.live.book import Book
+from zactor.live.home.folders import AgentHome, file_of
+from zactor.live.home.runfiles import RunFiles
 from zactor.live.process import Assignment, ProcessReport
-from zactor.plugins.kept_code import KeptCode, archive_of
 from zactor.storage.atomic import make_folders, write_whole
 from zactor.system.sockets import reachable
 from zactor.topology.model import Instance, Process, Topology
 from zactor.topology.stopping import stop_seconds
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 from zactor.version import VERSION
 
 LOOK_S = 0.2

@@ -40,7 +40,7 @@ from zactor.launchers.remote.ssh import SSH as SSH
 from zactor.launchers.remote.stream import Garbled, ReliableStream
 from zactor.system.sockets import reachable
 from zactor.topology.model import Host
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 
 BEAT_S = 0.5
 """Seconds between two heartbeats to an agent, which answers each heartbeat."""

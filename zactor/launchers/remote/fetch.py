@@ -21,10 +21,10 @@ from typing import IO
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.runfiles import folder_identity
 from zactor.launchers.remote import ssh
 from zactor.launchers.remote.connection import words_for
 from zactor.launchers.remote.protocol import FILES
+from zactor.live.home.runfiles import folder_identity
 from zactor.recording import vitals
 from zactor.topology.model import Host, Topology
 

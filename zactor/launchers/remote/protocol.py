@@ -16,7 +16,7 @@ from zactor.kernel.connections.rights import Rights
 from zactor.launchers.remote.stream import ReliableStream
 from zactor.live.book import Book
 from zactor.live.process import Assignment, Command, ProcessReport
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 
 PROTOCOL = 1
 """The version of this protocol. Unknown fields are ignored, so that new fields can be added."""

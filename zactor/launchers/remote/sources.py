@@ -16,13 +16,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from zactor.deploys.code import kept_code
 from zactor.errors import UserError
-from zactor.plugins import kept_code, registry, shipped
-from zactor.plugins.import_scan import Import, imports_in
-from zactor.plugins.module_names import module_names, outermost_root
-from zactor.plugins.registry import is_file, names_class
+from zactor.telemetry.variables import SETUP
 from zactor.topology.model import Instance, NodeSpec, Topology
-from zactor.tracing.variables import SETUP
+from zactor.topology.plugins import registry, shipped
+from zactor.topology.plugins.import_scan import Import, imports_in
+from zactor.topology.plugins.module_names import module_names, outermost_root
+from zactor.topology.plugins.registry import is_file, names_class
 from zactor.units import format_size
 
 FILES_MAX = 2_000

@@ -20,11 +20,9 @@ from typing import NamedTuple, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from zactor.deploys.rollout.changes import listing
 from zactor.errors import Corrupt, UserError
-from zactor.home.address_books import BOOK
-from zactor.home.folders import Home, command_name, file_of
 from zactor.launchers.backup.transfer import files_at
-from zactor.launchers.changes import listing
 from zactor.launchers.state.files import StateJob, StateJobResult, StateSurvey, note_for
 from zactor.launchers.state.memory import (
     MEMORY,
@@ -38,7 +36,9 @@ from zactor.launchers.state.memory import (
     write_memory,
 )
 from zactor.launchers.state.plan import Look, StatePlan, Wish, founders_of, group_of, named, plan_state
-from zactor.live.stamps import Expected, Stamped
+from zactor.live.home.address_books import BOOK
+from zactor.live.home.folders import Home, command_name, file_of
+from zactor.live.state.stamps import Expected, Stamped
 from zactor.storage.setbacks import Setback
 from zactor.storage.statefolder import durable_folder
 from zactor.topology.model import Instance, Process, Topology, node_name

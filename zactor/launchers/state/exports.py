@@ -10,11 +10,11 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
+from zactor.deploys.rollout.changes import chosen, listing
 from zactor.errors import UserError
-from zactor.home.folders import Home, command_name, make_folder
-from zactor.launchers.changes import chosen, listing
 from zactor.launchers.state.custodian import StateCustodian
 from zactor.launchers.state.memory import NO_CONSENT, Record, StateMemory, StatePlace, read_memory, write_memory
+from zactor.live.home.folders import Home, command_name, make_folder
 from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.resizes import circles_of, placed, predecessors, resizes
 from zactor.topology.statekinds import COPIES, misfit, state_kind, stored_shards

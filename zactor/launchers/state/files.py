@@ -19,12 +19,12 @@ from typing import Literal
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import AgentHome, Home
-from zactor.home.runfiles import folder_identity
 from zactor.launchers.state.memory import is_process_clock
-from zactor.live.cow_snapshot import IMAGES, PIECE_SIZE
-from zactor.live.stamps import STAMP, entries_of, has_content, read_stamp
-from zactor.live.statenote import leave_setback, prepare_folder, read_note
+from zactor.live.home.folders import AgentHome, Home
+from zactor.live.home.runfiles import folder_identity
+from zactor.live.state.cow_snapshot import IMAGES, PIECE_SIZE
+from zactor.live.state.stamps import STAMP, entries_of, has_content, read_stamp
+from zactor.live.state.statenote import leave_setback, prepare_folder, read_note
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.durable_states import durable_states, homes_in
 from zactor.storage.setbacks import Setback

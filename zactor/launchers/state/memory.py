@@ -11,11 +11,11 @@ from typing import Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import LOCK, Home
+from zactor.live.home.folders import LOCK, Home
 from zactor.storage.atomic import sync, write_whole
 from zactor.storage.statefolder import DURABLE
 from zactor.topology.model import CLOCK, Host, Process, Topology
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 from zactor.version import VERSION
 
 MEMORY = "memory.json"

@@ -13,14 +13,14 @@ from typing import Literal, NamedTuple, TypeAlias
 
 import msgspec
 
+from zactor.deploys.rollout.changes import NAMES_MAX, chosen, listing
 from zactor.errors import UserError
-from zactor.launchers.changes import NAMES_MAX, chosen, listing
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.launchers.state.memory import Consent, Record, StateMemory, StatePlace, place_of
-from zactor.live.stamps import hint_text, trouble_text
-from zactor.plugins.registry import is_by_class
+from zactor.live.state.stamps import hint_text, trouble_text
 from zactor.storage.statefolder import DURABLE, durable_folder, is_same_kind
 from zactor.topology.model import NodeSpec, Topology, node_name
+from zactor.topology.plugins.registry import is_by_class
 from zactor.topology.resizes import can_be_renamed, placed, predecessors
 from zactor.topology.statekinds import is_import, misfit, state_kind, stored_shards
 
@@ -496,7 +496,8 @@ def founders_of(topology: Topology, remembered: Collection[str], away: Collectio
     `remembered` are the actors that ever had a state, and `away` the keys of the places that do not answer.
 
     Peers cannot know that their group is new, since an empty folder looks the same after a loss. So peers wait for all
-    other peers, unless the launcher names the *founders*: the peers that it can reach (`zactor.replication.identity`).
+    other peers, unless the launcher names the *founders*: the peers that it can reach
+    (`zactor.replication.members.identity`).
 
     Invariant: the memory has a record of each founder before any founder starts, and a group with a record gets no
     founders. So the launcher vouches for a group at most once.

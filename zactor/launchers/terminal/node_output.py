@@ -20,21 +20,21 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.debug.event_text import last_state, text_of
-from zactor.debug.runlog import Event, event_in, stamp_of
 from zactor.errors import UserError
-from zactor.home.folders import Home, command_name
 from zactor.launchers.processes import file_stem
 from zactor.launchers.remote.connection import is_this_computer
 from zactor.launchers.run_log import LOG
 from zactor.launchers.terminal.writer import TerminalWriter
-from zactor.live.logs import USER_MARK
+from zactor.live.home.folders import Home, command_name
+from zactor.live.output.logs import USER_MARK
+from zactor.logs.reading.event_text import last_state, text_of
+from zactor.logs.reading.runlog import Event, event_in, stamp_of
 from zactor.system.folder_watch import FolderWatch
 from zactor.system.terminal import RESET, is_service, shows_colours
 from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
-from zactor.values.event_names import PRINTED, own_name
-from zactor.values.text import harmless, with_colours
+from zactor.values.texts.event_names import PRINTED, own_name
+from zactor.values.texts.text import harmless, with_colours
 
 END_S = 1.0
 """The longest wait for the last lines, when the topology has stopped."""

@@ -20,9 +20,9 @@ import time
 from collections import deque
 from typing import NamedTuple, TextIO
 
-from zactor.live.stdout import unwrapped
+from zactor.live.output.stdout import unwrapped
 from zactor.system.terminal import pipe_load
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 WAITING_LENGTH_MAX = 1 << 20
 """Most characters that wait for the terminal. Urgent lines may wait up to twice this length."""

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.book_signal import BookSignalReceiver
 from zactor.live.book import Book
+from zactor.live.home.book_signal import BookSignalReceiver
 
 if TYPE_CHECKING:
-    from zactor.home.folders import Home
+    from zactor.live.home.folders import Home
 
 BOOK = "book.json"
 

@@ -12,14 +12,14 @@ from itertools import chain, zip_longest
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.kernel.connections.rights import Rights
+from zactor.live.home.folders import Home
 from zactor.live.net import addresses
 from zactor.live.net.sockets import BESIDE
 from zactor.live.world import Book
-from zactor.plugins.registry import did_you_mean
 from zactor.storage.atomic import write_whole
 from zactor.topology.model import Topology
+from zactor.topology.plugins.registry import did_you_mean
 
 FILE = "programs.json"
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from zactor.errors import UserError
-from zactor.home.folders import (
+from zactor.live.home.folders import (
     FILE_SUFFIXES,
     HAND_LOCK,
     KEY_SUFFIX,
@@ -51,7 +51,7 @@ def find_running(
         Unreachable: A user has removed files that the caller needs.
     """
     if topology is not None and topology.endswith(KEY_SUFFIX):
-        from zactor.home.keyfile import KeyHome  # slow to import, and most commands do not need it
+        from zactor.live.home.keyfile import KeyHome  # slow to import, and most commands do not need it
 
         client = KeyHome(Path(topology))
         return client, client.running()
@@ -108,7 +108,7 @@ def require_files(home: Home, lock: LockFile) -> None:
 
     if are_there():
         return
-    from zactor.home.book_signal import knock  # with asyncio, which is slow to import
+    from zactor.live.home.book_signal import knock  # with asyncio, which is slow to import
 
     # Nobody listens before the first book is written, so the topology is being started then.
     if knock(home.sockets, are_there, REWRITE_S) and not are_there():

@@ -30,18 +30,18 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zactor.errors import UserError, ZactorError
-from zactor.home.locks import FileLock, content_if_held
-from zactor.home.scratch import remove_abandoned
-from zactor.live.statenote import cluster_of, read_note
-from zactor.plugins.registry import did_you_mean
+from zactor.live.home.locks import FileLock, content_if_held
+from zactor.live.home.scratch import remove_abandoned
+from zactor.live.state.statenote import cluster_of, read_note
 from zactor.storage.atomic import make_folders, sync, write_whole
 from zactor.storage.statefolder import REHEARSAL
 from zactor.system.files import allocate
 from zactor.system.sockets import trouble_with_sockets
 from zactor.topology.model import Instance, Topology
+from zactor.topology.plugins.registry import did_you_mean
 
 if TYPE_CHECKING:
-    from zactor.home.address_books import Books
+    from zactor.live.home.address_books import Books
 
 RUNS_KEPT = 10
 
@@ -255,7 +255,7 @@ class Home:
 
     def books(self) -> Books:
         """Return a source of the address books of this topology's runs, for a client."""
-        from zactor.home.address_books import BookFile  # slow to import
+        from zactor.live.home.address_books import BookFile  # slow to import
 
         return BookFile(self)
 

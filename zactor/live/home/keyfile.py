@@ -18,13 +18,13 @@ from typing import Annotated, Any
 import msgspec
 
 from zactor.errors import UserError
-from zactor.home.folders import Home, LockFile, NotRunning
+from zactor.live.home.folders import Home, LockFile, NotRunning
 from zactor.live.net.book_client import Inquiry
 from zactor.live.net.curve import KeyPair
 from zactor.live.net.sockets import BESIDE
 from zactor.live.world import Book
 from zactor.topology.model import Instance, Process, Topology, node_name
-from zactor.values.text import decode_text
+from zactor.values.texts.text import decode_text
 
 FIRST_S = 5.0
 """The seconds to wait for the first answer of any process, and before an accepted key counts as revoked."""

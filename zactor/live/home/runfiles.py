@@ -11,12 +11,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from zactor.home.address_books import BOOK
-from zactor.home.book_signal import BookSignal
-from zactor.home.folders import REMOVED
+from zactor.live.home.address_books import BOOK
+from zactor.live.home.book_signal import BookSignal
+from zactor.live.home.folders import REMOVED
 from zactor.storage.atomic import write_whole
 from zactor.system.machine import boot_id
-from zactor.values.words import encode
+from zactor.values.input.words import encode
 
 RETRY_S = 1.0
 

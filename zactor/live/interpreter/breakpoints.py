@@ -11,8 +11,8 @@ import sys
 from collections.abc import Sequence
 from threading import get_ident
 
-from zactor.live import speakers
-from zactor.live.speakers import Speaker
+from zactor.live.output import speakers
+from zactor.live.output.speakers import Speaker
 from zactor.message import format_id
 
 

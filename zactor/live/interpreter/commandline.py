@@ -7,7 +7,7 @@ import os
 import re
 
 from zactor.system.own_process import show_command_line, shown_command_line
-from zactor.values.urls import masked
+from zactor.values.secrets.urls import masked
 
 _OVERRIDE = re.compile(rb"(\0--set[\0=][^\0=]*=)(?:[^\0@]|@@)[^\0]*")
 """Matches a `--set` with its value. A value that begins with a single `@` only names a file, and may be seen."""

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NoReturn
 
-from zactor.introspection.heap import objects_of
+from zactor.system.introspection.heap import objects_of
 from zactor.system.thread_names import is_step_thread
 
 THREADS_S = 1.5

@@ -13,7 +13,7 @@ from typing import Protocol, cast
 
 from zactor.kernel.interface import OwnedKernel
 from zactor.kernel.queries.inspection import all_warnings, degrading_warnings, report_warnings_by
-from zactor.live.disk import DiskWarnings
+from zactor.live.state.disk import DiskWarnings
 from zactor.storage.statefolder import PLACEMENT_NAME
 
 LOOK_S = 1.0

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.queries.work import handler_name
-from zactor.live.health import LOOK_S
-from zactor.live.speakers import Speaker
-from zactor.live.watchdog import calls_of_thread
+from zactor.live.monitoring.health import LOOK_S
+from zactor.live.monitoring.watchdog import calls_of_thread
+from zactor.live.output.speakers import Speaker
 from zactor.message import format_id
 from zactor.system.held_gil import GilCounter
 from zactor.system.threads import unpatched

@@ -25,9 +25,9 @@ from zactor.live.assignment import Assignment
 from zactor.recording.vitals import EVERY_S, AttributeLength, VitalSigns, VitalsRing, vitals_path
 from zactor.system.threads import unpatched
 from zactor.system.usage import UsageGauges, files_and_limit, thread_count
-from zactor.values.masking import masked_text
-from zactor.values.phrases import shortened
-from zactor.values.text import readable
+from zactor.values.secrets.masking import masked_text
+from zactor.values.texts.phrases import shortened
+from zactor.values.texts.text import readable
 
 VISITS_MAX = 50
 """A sample visits so many nodes, and so many children and entities."""

@@ -20,9 +20,9 @@ from zactor.errors import is_own_module
 from zactor.kernel.cell import Cell
 from zactor.kernel.delivery.busy import SIGN_EVERY_NS
 from zactor.kernel.formats.wire import CONTROL
-from zactor.live.collector import uncollected
+from zactor.live.interpreter.collector import uncollected
 from zactor.live.net.sockets import Sockets
-from zactor.live.speakers import Speaker
+from zactor.live.output.speakers import Speaker
 from zactor.system.direct_selector import DirectSelector
 from zactor.system.stacks import StackCall, users_calls
 from zactor.system.threads import start_thread
@@ -46,9 +46,9 @@ CONNECTED_NS = 10 * 10**9
 """The time for which connections stay open after the last sign."""
 
 DISK_MODULES = (
-    "zactor.live.disk",
-    "zactor.live.logs",
-    "zactor.live.stamps",
+    "zactor.live.state.disk",
+    "zactor.live.output.logs",
+    "zactor.live.state.stamps",
     "zactor.recording.",
     "zactor.storage.atomic",
 )

@@ -10,8 +10,8 @@ import math
 import socket
 from collections.abc import Callable
 
-from zactor.live.listeners import BACKLOG
 from zactor.live.net.openfiles import CLOSED_S
+from zactor.live.ports.listeners import BACKLOG
 
 SHORTAGE_S = 60.0
 """Failures that follow each other within so many seconds are one shortage."""

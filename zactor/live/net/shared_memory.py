@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from zactor.kernel.connections.loans import BLOCK_ID_BYTES
-from zactor.live.block_pool import IDLE_LOOKS_MAX, LOOK_S, BlockPool, CallLater
+from zactor.live.net.block_pool import IDLE_LOOKS_MAX, LOOK_S, BlockPool, CallLater
 from zactor.system import shared_memory
 
 SWITCH = "ZACTOR_SHARED_MEMORY"

@@ -24,8 +24,8 @@ import zmq
 from zactor.kernel.connections.fragments import is_fragment
 from zactor.kernel.connections.rights import Rights
 from zactor.kernel.formats.wire import BULK, CONTROL, SOCKET_SIZE_MAX, ConnectionRoute
-from zactor.live.block_pool import LIMIT_SHARE
 from zactor.live.net import addresses
+from zactor.live.net.block_pool import LIMIT_SHARE
 from zactor.live.net.curve import RUN, Admission, KeyPair, secure
 from zactor.live.net.handshakes import FAILED, Refusals
 from zactor.live.net.tcp_liveness import Liveness, WatchedConnection

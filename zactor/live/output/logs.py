@@ -16,11 +16,11 @@ from typing import Any
 import msgspec
 
 from zactor.clocks import hlc
-from zactor.debug.runlog import IN_ORDER, OLDER, ROTATED, events_through, highest_stamp
-from zactor.values.event_names import PRINTED as PRINTED
-from zactor.values.masking import masked_line, masked_text
-from zactor.values.text import readable
-from zactor.values.words import lenient, plain_or
+from zactor.logs.reading.runlog import IN_ORDER, OLDER, ROTATED, events_through, highest_stamp
+from zactor.values.input.words import lenient, plain_or
+from zactor.values.secrets.masking import masked_line, masked_text
+from zactor.values.texts.event_names import PRINTED as PRINTED
+from zactor.values.texts.text import readable
 
 _strict = msgspec.json.Encoder(enc_hook=plain_or(repr)).encode
 _encode = lenient(_strict)

@@ -18,17 +18,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks import hlc
 from zactor.context import with_traceback
-from zactor.debug import capture
-from zactor.debug.capture.listeners import Write, is_echo
 from zactor.kernel.cell import NOTHING, Cell, Mail
 from zactor.kernel.events import StepOwner, stamps, step_owner
 from zactor.kernel.hooks import report_raised
-from zactor.live.logs import PRINTED, USER_MARK, Lines
-from zactor.tracing.current import entered, outgoing
-from zactor.tracing.w3c import log_fields
-from zactor.values import masking
-from zactor.values.event_names import with_key
-from zactor.values.secret import Secret
+from zactor.live.output.logs import PRINTED, USER_MARK, Lines
+from zactor.logs import capture
+from zactor.logs.capture.listeners import Write, is_echo
+from zactor.telemetry.current import entered, outgoing
+from zactor.telemetry.w3c import log_fields
+from zactor.values.secrets import masking
+from zactor.values.secrets.secret import Secret
+from zactor.values.texts.event_names import with_key
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld
@@ -113,7 +113,7 @@ def process_itself() -> Speaker | None:
 
 
 class _Libraries:
-    """Writes the log events of libraries to the log of the node that causes them, for `zactor.debug.capture`."""
+    """Writes the log events of libraries to the log of the node that causes them, for `zactor.logs.capture`."""
 
     is_simulated = False
 

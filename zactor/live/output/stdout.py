@@ -13,9 +13,9 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any, TextIO, cast
 
-from zactor.debug.capture.listeners import is_echo
-from zactor.live import speakers
-from zactor.live.speakers import context_of as context_of
+from zactor.live.output import speakers
+from zactor.live.output.speakers import context_of as context_of
+from zactor.logs.capture.listeners import is_echo
 
 if TYPE_CHECKING:
     from zactor.live.world import LiveWorld

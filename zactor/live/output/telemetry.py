@@ -21,18 +21,24 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from zactor.deploys.code.loaded_code import note_package
 from zactor.errors import UserError
-from zactor.live import speakers
-from zactor.plugins import registry
-from zactor.plugins.libraries import LIBRARIES, install_command, installed_version, installer, require_libraries
-from zactor.plugins.loaded_code import note_package
+from zactor.live.output import speakers
 from zactor.system.threads import start_thread
-from zactor.tracing.variables import EXPORTERS, SETUP, are_spans_off, asking_variable, exporter_names
+from zactor.telemetry.variables import EXPORTERS, SETUP, are_spans_off, asking_variable, exporter_names
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.libraries import (
+    LIBRARIES,
+    install_command,
+    installed_version,
+    installer,
+    require_libraries,
+)
 
 if TYPE_CHECKING:
     from zactor.live.assignment import Assignment
     from zactor.live.world import LiveWorld
-    from zactor.tracing.spans import SpanMaker
+    from zactor.telemetry.spans import SpanMaker
 
 FLUSH_S = 0.5
 """How long a process that stops waits for the collector to take its last spans."""
@@ -154,7 +160,7 @@ def _exporter(topology: str, name: str) -> Any:
 
 @functools.cache
 def _export_at(provider: Any) -> SpanExport:
-    from zactor.tracing.spans import SpanMaker
+    from zactor.telemetry.spans import SpanMaker
 
     return SpanExport(provider, SpanMaker(provider))
 

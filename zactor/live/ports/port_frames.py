@@ -18,8 +18,8 @@ import zmq
 
 from zactor.live.net.tcp import MORE, NOBLOCK, SNDMORE, Socket
 from zactor.live.net.tcp_monitor import EVENTS, POLLIN, Bare, has_properties
-from zactor.live.port_connections import NO_DESCRIPTOR, KnownSender
-from zactor.live.port_readers import MARK_BYTES, WrittenFlag
+from zactor.live.ports.port_connections import NO_DESCRIPTOR, KnownSender
+from zactor.live.ports.port_readers import MARK_BYTES, WrittenFlag
 from zactor.recording.compile import compiled_path
 from zactor.recording.tape import load
 

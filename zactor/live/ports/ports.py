@@ -26,18 +26,18 @@ import zmq
 from zactor.errors import InterfaceDown, Refused, UserError
 from zactor.kernel.connections.rights import Rights
 from zactor.live.calls import Complete
-from zactor.live.datagrams import LiveUdpPort
 from zactor.live.net.curve import KeyPair, secure
 from zactor.live.net.handshakes import FAILED
 from zactor.live.net.openfiles import raise_limit
 from zactor.live.net.tcp import BORROWED_BYTES, NOBLOCK, SNDMORE, Socket
 from zactor.live.net.tcp_monitor import EVENTS, NO_PROPERTIES, POLLIN, Bare, Monitor, has_properties
-from zactor.live.port_connections import NO_DESCRIPTOR, PortConnections
-from zactor.live.port_frames import best_functions
-from zactor.live.port_gate import PortGate
-from zactor.live.port_keys import PortAdmission, why_handshake_failed
-from zactor.live.port_readers import MARK_BYTES, MESSAGE_BYTES, PortReaders
-from zactor.live.port_sockets import SocketFile, host_of, shut_down, tcp_listener
+from zactor.live.ports.datagrams import LiveUdpPort
+from zactor.live.ports.port_connections import NO_DESCRIPTOR, PortConnections
+from zactor.live.ports.port_frames import best_functions
+from zactor.live.ports.port_gate import PortGate
+from zactor.live.ports.port_keys import PortAdmission, why_handshake_failed
+from zactor.live.ports.port_readers import MARK_BYTES, MESSAGE_BYTES, PortReaders
+from zactor.live.ports.port_sockets import SocketFile, host_of, shut_down, tcp_listener
 from zactor.live.rehearsal import free_address
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.system.own_users import Gate, OwnUsers

@@ -27,7 +27,7 @@ from typing import Any
 
 from zactor.errors import DiskFailed, DiskFull
 from zactor.live.calls import Complete, Outcome
-from zactor.live.cow_snapshot import FolderSnapshot, forget_images
+from zactor.live.state.cow_snapshot import FolderSnapshot, forget_images
 from zactor.storage.atomic import make_folders, sync
 from zactor.system.files import FINDER_FILE, NO_WAIT, read_at, sync_data
 from zactor.system.threads import start_thread, unpatched

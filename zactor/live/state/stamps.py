@@ -21,7 +21,7 @@ from typing import Literal
 import msgspec
 
 from zactor.errors import UserError
-from zactor.live.statenote import leave_setback, prepare_folder
+from zactor.live.state.statenote import leave_setback, prepare_folder
 from zactor.storage.atomic import sync
 from zactor.storage.durable_states import durable_states
 from zactor.storage.setbacks import Setback

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from zactor.errors import UserError
 from zactor.live.assignment import Assignment, ProcessReport
-from zactor.live.stamps import Stamped, Stamps
-from zactor.live.statenote import check_note, inherit, prepare_folder, read_note
+from zactor.live.state.stamps import Stamped, Stamps
+from zactor.live.state.statenote import check_note, inherit, prepare_folder, read_note
 from zactor.storage.atomic import make_folders
 from zactor.storage.durable_states import homes_in
 from zactor.storage.statefolder import DURABLE, durable_folder

@@ -86,7 +86,7 @@ def prepare_folder(folder: Path, node: str, kind: str, cluster: str) -> None:
     Call this before anything else is written there.
     """
     make_folders(folder)
-    from zactor.live.disk import LiveFolder  # only now: each command imports this module
+    from zactor.live.state.disk import LiveFolder  # only now: each command imports this module
 
     files = LiveFolder(folder, lambda: None)
     try:

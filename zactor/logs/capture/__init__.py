@@ -16,11 +16,11 @@ import contextlib
 import sys
 from collections.abc import Iterator
 
-from zactor.debug.capture import chains, handler_failures, listeners, records
-from zactor.debug.capture.fields import Fields
-from zactor.debug.capture.listeners import LogListener
 from zactor.kernel import events
-from zactor.values import error_texts
+from zactor.logs.capture import chains, handler_failures, listeners, records
+from zactor.logs.capture.fields import Fields
+from zactor.logs.capture.listeners import LogListener
+from zactor.values.secrets import error_texts
 
 
 class _Outlet:

@@ -29,12 +29,12 @@ from types import FrameType, FunctionType, ModuleType
 from typing import Any
 from weakref import WeakSet
 
-from zactor.debug.capture import listeners
-from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
-from zactor.debug.capture.listeners import Write
-from zactor.debug.capture.moved_names import NAME_KEYS, WITHHELD, FieldKeeper, Processor
 from zactor.kernel import events
-from zactor.values.event_names import BY_USER, renamed
+from zactor.logs.capture import listeners
+from zactor.logs.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
+from zactor.logs.capture.listeners import Write
+from zactor.logs.capture.moved_names import NAME_KEYS, WITHHELD, FieldKeeper, Processor
+from zactor.values.texts.event_names import BY_USER, renamed
 
 _WORD = re.compile(r"[^\W_]+")
 _PART_LENGTH_MIN = 4
@@ -103,7 +103,7 @@ def _hook() -> None:
 
     if _structlog is structlog:
         return
-    from zactor.debug.capture import async_methods  # imports asyncio, as structlog has
+    from zactor.logs.capture import async_methods  # imports asyncio, as structlog has
 
     _check_fit(structlog)
     _structlog = structlog

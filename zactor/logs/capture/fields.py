@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from zactor.context import with_traceback
-from zactor.values.event_names import BY_USER, OWN_EVENTS, renamed
+from zactor.values.texts.event_names import BY_USER, OWN_EVENTS, renamed
 
 Fields = dict[str, Any]
 

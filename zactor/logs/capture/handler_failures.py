@@ -12,11 +12,11 @@ import sys
 import traceback
 from contextvars import Context, copy_context
 
-from zactor.debug.capture import chains
-from zactor.debug.capture.fields import Fields
-from zactor.debug.capture.moved_names import WITHHELD
 from zactor.errors import raised_class
-from zactor.values.error_texts import remember
+from zactor.logs.capture import chains
+from zactor.logs.capture.fields import Fields
+from zactor.logs.capture.moved_names import WITHHELD
+from zactor.values.secrets.error_texts import remember
 
 _KEPT = ("where", "key", "batch_size", "batch_ids")
 

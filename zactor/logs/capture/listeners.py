@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, Protocol, TypeAlias
 from zactor.kernel.cell import Cell
 from zactor.kernel.events import stamps
 from zactor.kernel.scheduler import turning_cell
-from zactor.values.event_names import with_key
+from zactor.values.texts.event_names import with_key
 
 Write: TypeAlias = Callable[[str, str, dict[str, Any]], None]
 """A function that writes an event of a given node, from the event's level, name and fields."""

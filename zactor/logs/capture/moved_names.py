@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from zactor.debug.capture.fields import Fields
+from zactor.logs.capture.fields import Fields
 
 Processor = Callable[[Any, str, Fields], Any]
 

@@ -28,12 +28,12 @@ import weakref
 from contextvars import ContextVar
 from typing import Any
 
-from zactor.debug.capture import chains, listeners
-from zactor.debug.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
-from zactor.debug.capture.listeners import Write, up_from, writes_to_console
 from zactor.kernel import events
-from zactor.tracing.failures import FAILURES_LOGGER
-from zactor.values.event_names import renamed
+from zactor.logs.capture import chains, listeners
+from zactor.logs.capture.fields import Fields, as_rendered, event_of, number_of, with_given_level
+from zactor.logs.capture.listeners import Write, up_from, writes_to_console
+from zactor.telemetry.failures import FAILURES_LOGGER
+from zactor.values.texts.event_names import renamed
 
 _OF_ALL_RECORDS = frozenset({*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"})
 """The attributes that `logging` gives a record. Any other attribute comes from `extra`, and becomes a field."""

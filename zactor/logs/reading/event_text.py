@@ -7,13 +7,13 @@ import re
 from json.encoder import encode_basestring
 from typing import Any
 
-from zactor.debug.blame import is_in_hook
-from zactor.debug.runlog import Event, clock_of, time_ns, time_text
+from zactor.logs.reading.blame import is_in_hook
+from zactor.logs.reading.runlog import Event, clock_of, time_ns, time_text
 from zactor.system.terminal import BOLD, CYAN, DIM, GREEN, RED, RESET, YELLOW
 from zactor.units import with_units
-from zactor.values.event_names import BY_USER, ERROR_CLASS, PRINTED, STAMPS, TRUE_NS, own_name
-from zactor.values.text import harmless
-from zactor.values.words import to_json
+from zactor.values.input.words import to_json
+from zactor.values.texts.event_names import BY_USER, ERROR_CLASS, PRINTED, STAMPS, TRUE_NS, own_name
+from zactor.values.texts.text import harmless
 
 HIDDEN = STAMPS | {"process", TRUE_NS, BY_USER}
 """Fields that only `--json` shows."""

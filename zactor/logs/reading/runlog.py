@@ -19,7 +19,7 @@ from typing import Any, BinaryIO, NamedTuple, Self
 import msgspec
 
 from zactor.clocks.hlc import COUNTER_MASK
-from zactor.values.event_names import TRUE_NS, own_name
+from zactor.values.texts.event_names import TRUE_NS, own_name
 
 Event = dict[str, Any]
 

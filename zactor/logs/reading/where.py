@@ -18,7 +18,7 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.units import parse_duration, parse_size
-from zactor.values.text import did_you_mean, word
+from zactor.values.texts.text import did_you_mean, word
 
 FIELDS_SHOWN = 20
 """The most field names that an error lists."""

@@ -8,11 +8,18 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from zactor.errors import AskTimeout, ConnectionLost, Failure, Refused, UserError
 from zactor.message import Message, Ref
-from zactor.values.text import did_you_mean
-
-from .client import Caller, RetryBudget, SessionClient
-from .messages import RECOVER_S, GiveUpState, PrepareRepair, Recover, RepairPrepared, Survived, Unavailable
-from .resizing import Welcome
+from zactor.replication.clients.client import Caller, RetryBudget, SessionClient
+from zactor.replication.members.resizing import Welcome
+from zactor.replication.messages import (
+    RECOVER_S,
+    GiveUpState,
+    PrepareRepair,
+    Recover,
+    RepairPrepared,
+    Survived,
+    Unavailable,
+)
+from zactor.values.texts.text import did_you_mean
 
 STATUS_S = 1.0
 CHANGE_S = 5.0

@@ -40,9 +40,8 @@ from zactor.errors import (
 from zactor.errors import OutcomeUnknown as OutcomeUnknown
 from zactor.kernel.connections.progress import RATE_MIN
 from zactor.message import Message, Ref
-from zactor.units import TimeSpan, to_seconds
-
-from .messages import (
+from zactor.replication.clients.route import ATTEMPT_S, Route
+from zactor.replication.messages import (
     CHANGES_MAX,
     WINDOW,
     Deposed,
@@ -60,7 +59,7 @@ from .messages import (
     Unavailable,
     Watch,
 )
-from .route import ATTEMPT_S, Route
+from zactor.units import TimeSpan, to_seconds
 
 A = TypeVar("A")
 

@@ -15,8 +15,7 @@ from typing import Any
 from zactor.backoff import Backoff
 from zactor.errors import AskTimeout, Failure
 from zactor.message import Ref
-
-from .messages import NotLeader
+from zactor.replication.messages import NotLeader
 
 ATTEMPT_S = 10.0
 """The longest usual timeout of an attempt, in seconds. On a busy disk, a sync may wait for many others."""

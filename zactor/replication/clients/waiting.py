@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, TypeGuard, cast
 
-from .client import Caller, forget, is_there
+from zactor.replication.clients.client import Caller, forget, is_there
 
 if TYPE_CHECKING:  # the pure code of kinds uses this module, and must load neither asyncio nor the kernel
     from asyncio import Future

@@ -15,13 +15,12 @@ from typing import TYPE_CHECKING, ClassVar
 
 from zactor.errors import is_own_module
 from zactor.message import Message
-
-from .protocols import Core, FoundingState, SnapshotActivity
-from .reads import NEVER_NS
-from .service import Service
+from zactor.replication.protocols import Core, FoundingState, SnapshotActivity
+from zactor.replication.requests.reads import NEVER_NS
+from zactor.replication.requests.service import Service
 
 if TYPE_CHECKING:
-    from .member import Member
+    from zactor.replication.member import Member
 
 TICK_NS = 1_000_000
 """The shortest time between two ticks."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from .identity import node_of
+from zactor.replication.members.identity import node_of
 
 if TYPE_CHECKING:
     from zactor.actor import Actor

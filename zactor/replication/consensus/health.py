@@ -6,18 +6,17 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from zactor.replication.consensus.coretimer import CoreTimer
+from zactor.replication.consensus.laggards import Laggards
+from zactor.replication.guards.state_health import MachineHealth
+from zactor.replication.members.lineage_guard import LineageGuard
+from zactor.replication.members.regrouping import SILENT_TIMEOUTS
+from zactor.replication.members.roster import Roster
+from zactor.replication.protocols import Core, FoundingState
 from zactor.units import format_duration
 
-from .coretimer import CoreTimer
-from .laggards import Laggards
-from .lineage_guard import LineageGuard
-from .protocols import Core, FoundingState
-from .regrouping import SILENT_TIMEOUTS
-from .roster import Roster
-from .state_health import MachineHealth
-
 if TYPE_CHECKING:
-    from .member import Member
+    from zactor.replication.member import Member
 
 
 @dataclass(eq=False, repr=False)

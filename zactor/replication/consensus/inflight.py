@@ -16,8 +16,7 @@ from collections import deque
 import msgspec
 
 from zactor.kernel.connections.progress import reading_time_ns
-
-from .batches import BULK_SIZE
+from zactor.replication.requests.batches import BULK_SIZE
 
 INFLIGHT_MAX = 64
 """Most messages with entries that are in flight to one peer."""

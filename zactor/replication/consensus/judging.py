@@ -6,11 +6,10 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Generic, TypeVar
 
 from zactor.actor import Actor
-
-from .identity import without_number
-from .lineage import Lineage
-from .member import Member
-from .protocols import Core
+from zactor.replication.member import Member
+from zactor.replication.members.identity import without_number
+from zactor.replication.members.lineage import Lineage
+from zactor.replication.protocols import Core
 
 M = TypeVar("M", bound=Member[Core])
 T = TypeVar("T")

@@ -12,17 +12,16 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from zactor.context import Later
 from zactor.errors import Refused
 from zactor.message import Message, Ref
-
-from .digests import Digests
-from .election_log import VoterReason
-from .lineage import Lineage
-from .lineage_guard import LineageGuard
-from .protocols import Core, FoundingState, SnapshotActivity
-from .reads import Reads
-from .roster import Roster
+from zactor.replication.consensus.election_log import VoterReason
+from zactor.replication.guards.digests import Digests
+from zactor.replication.members.lineage import Lineage
+from zactor.replication.members.lineage_guard import LineageGuard
+from zactor.replication.members.roster import Roster
+from zactor.replication.protocols import Core, FoundingState, SnapshotActivity
+from zactor.replication.requests.reads import Reads
 
 if TYPE_CHECKING:
-    from .member import Member
+    from zactor.replication.member import Member
 
 C = TypeVar("C", bound=Core)
 

@@ -6,14 +6,13 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from zactor.account.plugin_bugs import note_bug
-
-from .identity import without_number
-from .machine_guard import MachineBug
-from .session_records import count_commands
+from zactor.replication.guards.machine_guard import MachineBug
+from zactor.replication.members.identity import without_number
+from zactor.replication.requests.session_records import count_commands
 
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 LOG_PAUSE_NS = 10 * 10**9
 """The time between two log events about bugs in one method. Each client may repeat a query that fails."""

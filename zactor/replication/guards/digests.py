@@ -22,21 +22,19 @@ from msgspec.structs import replace
 
 from zactor.context import ClusterClock
 from zactor.message import Message
+from zactor.replication.guards.comparing import Comparison, DigestReport, StateDigest
+from zactor.replication.guards.fingerprints import MachineCode, fingerprint
+from zactor.replication.guards.machine_guard import BUGS, MachineBug, Seal, class_of_machine
+from zactor.replication.members.roster import Roster
+from zactor.replication.requests.reads import NEVER_NS
+from zactor.replication.requests.service import Service
+from zactor.replication.statemachine import Adapter
 from zactor.units import format_duration
-
-from .comparing import Comparison, DigestReport, StateDigest
-from .fingerprints import MachineCode, fingerprint
-from .machine_guard import BUGS, MachineBug, Seal, class_of_machine
-from .reads import NEVER_NS
-from .roster import Roster
-from .service import Service
-from .statemachine import Adapter
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
-
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 T = TypeVar("T")
 

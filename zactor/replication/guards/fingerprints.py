@@ -1,9 +1,9 @@
 """Marks by which zactor tells a harmless difference of two digests from a real one.
 
 Digests of different code mean nothing to each other, so each digest travels with a mark of the code
-(`zactor.plugins.machines`). And a digest may be *unstable*: `hash` of a text differs from process to process, and so
-does the order of a set. So a digest of a user's machine also travels with `fingerprint`, which is equal if the machines
-have equal attributes.
+(`zactor.topology.plugins.machines`). And a digest may be *unstable*: `hash` of a text differs from process to process,
+and so does the order of a set. So a digest of a user's machine also travels with `fingerprint`, which is equal if the
+machines have equal attributes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Lends one member's state to a command, which tries new code on it (`zactor.upgrades.machine_check`).
+"""Lends one member's state to a command, which tries new code on it (`zactor.deploys.checks.machine_check`).
 
 A *loan* has all that a restart would read, which is the stored snapshot and the committed entries after it. It also has
 what the running code has made of them: the results, and a snapshot of the present state. No file is changed, so a dry
@@ -16,17 +16,16 @@ import msgspec
 
 from zactor.errors import Refused
 from zactor.message import Message, Ref, decoder, encode
-
-from .client import Caller, RetryBudget
-from .logfiles import LogFiles
-from .machine_guard import MachineBug
-from .protocols import Core, CoreActions
-from .results import EntryResults
-from .service import Service
-from .snapshot_transfer import CHUNK_SIZE, Snapshots
+from zactor.replication.clients.client import Caller, RetryBudget
+from zactor.replication.guards.machine_guard import MachineBug
+from zactor.replication.guards.results import EntryResults
+from zactor.replication.log.logfiles import LogFiles
+from zactor.replication.log.snapshot_transfer import CHUNK_SIZE, Snapshots
+from zactor.replication.protocols import Core, CoreActions
+from zactor.replication.requests.service import Service
 
 if TYPE_CHECKING:
-    from .member import Member
+    from zactor.replication.member import Member
 
 LOAN_NS = 60 * 10**9
 """The time after which a loan that nobody reads is dropped. Its command may have been killed."""

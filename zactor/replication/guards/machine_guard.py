@@ -18,11 +18,19 @@ from typing import Protocol, TypeAlias, cast
 import msgspec
 
 from zactor.errors import Corrupt, Refused, UserError, is_own_file
+from zactor.replication.messages import MachineFailed, Unavailable
+from zactor.replication.statemachine import (
+    Adapter,
+    Entry,
+    Numbering,
+    Rewindable,
+    StateMachine,
+    Timed,
+    WatchAnswer,
+    Watched,
+)
 from zactor.storage.journal import RECORD_SIZE_MAX
-from zactor.values.secret import Secret
-
-from .messages import MachineFailed, Unavailable
-from .statemachine import Adapter, Entry, Numbering, Rewindable, StateMachine, Timed, WatchAnswer, Watched
+from zactor.values.secrets.secret import Secret
 
 METHODS = ("apply", "end_session", "query", "events", "snapshot", "restore", "digest", "watch", "unwatch", "rewound")
 

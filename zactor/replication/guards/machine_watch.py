@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from zactor.kernel.formats.machine_calls import MachineStep
 from zactor.kernel.queries.machine_steps import MachineSteps
-
-from .machine_guard import MachineGuard, class_of_machine
-from .statemachine import Adapter, Entry
+from zactor.replication.guards.machine_guard import MachineGuard, class_of_machine
+from zactor.replication.statemachine import Adapter, Entry
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
@@ -55,7 +54,7 @@ class MachineWatch:
         return MachineStep(self.own, [entry.body for entry in given], submits, is_query=False)
 
     def _described(self, step: MachineStep) -> tuple[str, str]:
-        from zactor.debug.machine_steps import ShownStep  # slow to import, and rarely needed
+        from zactor.debug.replays.machine_steps import ShownStep  # slow to import, and rarely needed
 
         shown = ShownStep(step)
         return repr(shown), shown.place

@@ -11,10 +11,9 @@ from collections.abc import Sequence
 import msgspec
 
 from zactor.message import Message
+from zactor.replication.messages import Number
+from zactor.replication.requests.sessions import Answer
 from zactor.system.checksum import crc32c
-
-from .messages import Number
-from .sessions import Answer
 
 CHECKSUM_SIZE = 4
 

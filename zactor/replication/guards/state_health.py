@@ -10,16 +10,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from zactor.account.plugin_bugs import note_mistake
-
-from .bug_log import MachineBugLog
-from .comparing import Difference
-from .digests import Digests
-from .machine_guard import MachineGuard
-from .snapshot_transfer import JOURNAL_SIZE_MAX
+from zactor.replication.guards.bug_log import MachineBugLog
+from zactor.replication.guards.comparing import Difference
+from zactor.replication.guards.digests import Digests
+from zactor.replication.guards.machine_guard import MachineGuard
+from zactor.replication.log.snapshot_transfer import JOURNAL_SIZE_MAX
 
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 
 class GrowingLog(Protocol):

@@ -10,14 +10,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zactor.errors import DiskFull
-
-from .messages import NoSpace
-from .roster import Roster
-from .saving import FULL_NS, Full
+from zactor.replication.log.saving import FULL_NS, Full
+from zactor.replication.members.roster import Roster
+from zactor.replication.messages import NoSpace
 
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 
 class DiskSpace:

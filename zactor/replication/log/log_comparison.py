@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from .log_pages import ListedEntry, LogOutline
+from zactor.replication.log.log_pages import ListedEntry, LogOutline
 
 COMMITTED = "committed"
 STORED = "stored"

@@ -9,11 +9,10 @@ import msgspec
 
 from zactor.message import Message
 from zactor.recording.machines import MachineShapes, shapes_of
-from zactor.replication.machine_guard import class_of_machine
-from zactor.values.secret import blanked
-
-from .identity import PeerMemory
-from .messages import Number
+from zactor.replication.guards.machine_guard import class_of_machine
+from zactor.replication.members.identity import PeerMemory
+from zactor.replication.messages import Number
+from zactor.values.secrets.secret import blanked
 
 PAGE_ENTRIES_MAX = 1_000
 PAGE_SIZE = 1 << 20

@@ -28,11 +28,7 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from zactor.errors import Corrupt, DiskFull
 from zactor.message import UNDECODABLE, encode
-from zactor.storage.disk import Disk
-from zactor.storage.journal import RECORD_SIZE_MAX, Journal
-from zactor.storage.length import NO_FACTS, EndDoubt, Facts, JournalLength, LengthFile, describe_loss
-
-from .snapshots import (
+from zactor.replication.log.snapshots import (
     JOURNAL,
     SNAPSHOT,
     UNFINISHED,
@@ -43,6 +39,9 @@ from .snapshots import (
     remove_older,
     write_snapshot,
 )
+from zactor.storage.disk import Disk
+from zactor.storage.journal import RECORD_SIZE_MAX, Journal
+from zactor.storage.length import NO_FACTS, EndDoubt, Facts, JournalLength, LengthFile, describe_loss
 
 TAKEN = "snapshot.taken"
 """The file of a leader's snapshot while its chunks arrive."""

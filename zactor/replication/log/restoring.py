@@ -19,19 +19,18 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from zactor.errors import Failure
 from zactor.message import Message, encode
-
-from .batches import CommandBatch, decode_batch
-from .bootstrap import ASK_S, SEEK_S
-from .identity import SavedEnd
-from .identity_file import IdentityFile
-from .lineage import Lineage, floor_of
-from .roster import Roster
-from .session_records import encode_recovery, is_recovery
-from .sessions import Sessions
+from zactor.replication.members.bootstrap import ASK_S, SEEK_S
+from zactor.replication.members.identity import SavedEnd
+from zactor.replication.members.identity_file import IdentityFile
+from zactor.replication.members.lineage import Lineage, floor_of
+from zactor.replication.members.roster import Roster
+from zactor.replication.requests.batches import CommandBatch, decode_batch
+from zactor.replication.requests.session_records import encode_recovery, is_recovery
+from zactor.replication.requests.sessions import Sessions
 
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 PATIENCE_NS = 3 * 10**9
 """The time for which a leader with a doubtful end waits for the notes of peers that may still be starting."""

@@ -19,10 +19,9 @@ import msgspec
 from zactor.actor import Actor
 from zactor.errors import DiskFull
 from zactor.message import Message
+from zactor.replication.log.diskpace import DiskPace
+from zactor.replication.log.logfiles import LogFiles
 from zactor.storage.length import JournalLength
-
-from .diskpace import DiskPace
-from .logfiles import LogFiles
 
 Sent: TypeAlias = tuple[str, Message[None]]
 """A message with its target."""

@@ -29,20 +29,18 @@ from zactor.context import ClusterClock
 from zactor.errors import DiskFull, Failure, Refused
 from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Message, Ref
-
-from .digests import Digests
-from .inflight import slowest_ns
-from .laggards import Laggards
-from .logfiles import LogFiles, SnapshotHead
-from .machine_guard import MachineBug
-from .roster import Roster
-from .snapshots import UnusableTransfer, read_until_alike
+from zactor.replication.consensus.inflight import slowest_ns
+from zactor.replication.consensus.laggards import Laggards
+from zactor.replication.guards.digests import Digests
+from zactor.replication.guards.machine_guard import MachineBug
+from zactor.replication.log.logfiles import LogFiles, SnapshotHead
+from zactor.replication.log.snapshots import UnusableTransfer, read_until_alike
+from zactor.replication.members.roster import Roster
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
-
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 CHUNK_SIZE = 1 << 20
 CHUNK_SIZE_FIRST = 256 << 10

@@ -16,10 +16,9 @@ import msgspec
 
 from zactor.errors import Corrupt, DiskFull
 from zactor.message import decoder, encode
+from zactor.replication.log.parts import decoded
 from zactor.storage.disk import Disk
 from zactor.storage.journal import record, scan
-
-from .parts import decoded
 
 READ_SIZE = 1 << 20
 JOURNAL = "journal."

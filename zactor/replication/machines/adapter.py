@@ -19,8 +19,10 @@ from zactor.kernel.formats.machine_calls import (
     encode_refused_call,
     level_of,
 )
-from zactor.machines import snapshots
-from zactor.machines.definitions import (
+from zactor.message import UNDECODABLE, encode
+from zactor.replication.guards.machine_guard import UnfitCode
+from zactor.replication.machines import snapshots
+from zactor.replication.machines.definitions import (
     Definition,
     decode_definition,
     definition_of,
@@ -28,16 +30,14 @@ from zactor.machines.definitions import (
     put_in_force,
     running_class,
 )
-from zactor.machines.digests import digest_of
-from zactor.machines.machine import Machine
-from zactor.message import UNDECODABLE, encode
-from zactor.replication.machine_guard import UnfitCode
+from zactor.replication.machines.digests import digest_of
+from zactor.replication.machines.machine import Machine
 from zactor.replication.messages import MachineFailed, Unavailable
-from zactor.replication.sessions import LEADER_SESSION
+from zactor.replication.requests.sessions import LEADER_SESSION
 from zactor.replication.statemachine import Adapter, Entry
-from zactor.values.changes import Migration, Shapes, are_current
-from zactor.values.stored import loads
-from zactor.values.text import did_you_mean
+from zactor.values.storing.changes import Migration, Shapes, are_current
+from zactor.values.storing.stored import loads
+from zactor.values.texts.text import did_you_mean
 
 _Methods: TypeAlias = dict[str, tuple[CallCodec, Callable[..., Any]]]
 """By the name of a method: its codec, and a function that takes the machine and all fields by position."""

@@ -9,8 +9,8 @@ from zactor.errors import TooLarge
 from zactor.kernel.formats.layouts import LayoutMismatch
 from zactor.kernel.formats.machine_calls import CallCodec, MachineResult, codec_of, decode_result, failure_in
 from zactor.message import UNDECODABLE, Message, Ref, no_message
-from zactor.replication.client import GIVE_UP_S, Caller, SessionClient, forget
-from zactor.replication.identity import without_number
+from zactor.replication.clients.client import GIVE_UP_S, Caller, SessionClient, forget
+from zactor.replication.members.identity import without_number
 from zactor.replication.messages import BODY_SIZE_MAX, Level, MachineFailed
 from zactor.units import TimeSpan
 

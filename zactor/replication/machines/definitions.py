@@ -17,15 +17,15 @@ import msgspec
 from zactor.errors import UserError
 from zactor.kernel.formats.layouts import answer_layout, layout_of
 from zactor.kernel.formats.machine_calls import level_of
-from zactor.machines.machine import Machine, class_of_version, description_of, first_attributes
 from zactor.message import encode
-from zactor.replication.machine_guard import UnfitCode
+from zactor.replication.guards.machine_guard import UnfitCode
+from zactor.replication.machines.machine import Machine, class_of_version, description_of, first_attributes
 from zactor.replication.messages import BODY_SIZE_MAX
 from zactor.system.checksum import crc32c
-from zactor.values.comparing import same
-from zactor.values.secret import holds_secret
-from zactor.values.shapes import type_text
-from zactor.values.stored import Unkeepable, dumps, loads
+from zactor.values.secrets.secret import holds_secret
+from zactor.values.storing.stored import Unkeepable, dumps, loads
+from zactor.values.types.comparing import same
+from zactor.values.types.shapes import type_text
 
 
 class Definition(msgspec.Struct, frozen=True):

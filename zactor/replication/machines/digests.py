@@ -21,9 +21,9 @@ import msgpack  # type: ignore[import-untyped]
 import msgspec
 
 from zactor.system.checksum import crc32c
-from zactor.values.classes import field_names, fields_in
-from zactor.values.codec import encode
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
+from zactor.values.types.classes import field_names, fields_in
+from zactor.values.wire.codec import encode
 
 WALKED_MAX = 512
 """About the most values that Python visits one by one. Containers below them are divided, and left to C."""

@@ -17,11 +17,11 @@ from zactor.declarations import Description, describe, read_description
 from zactor.kernel.formats.machine_calls import level_of
 from zactor.replication.messages import Level
 from zactor.replication.statemachine import Entry
-from zactor.values.class_options import unknown_option
-from zactor.values.comparing import same
-from zactor.values.copying import copied
-from zactor.values.durations import with_durations
-from zactor.values.hints import written_annotations
+from zactor.values.input.durations import with_durations
+from zactor.values.types.class_options import unknown_option
+from zactor.values.types.comparing import same
+from zactor.values.types.hints import written_annotations
+from zactor.values.wire.copying import copied
 
 if TYPE_CHECKING:
     from zactor.classes.method_messages import Method, MethodDecorator

@@ -18,14 +18,14 @@ from typing import Any
 
 import msgspec
 
-from zactor.machines.definitions import Definition
 from zactor.message import encode
+from zactor.replication.machines.definitions import Definition
 from zactor.replication.statemachine import Entry
-from zactor.values.changes import Shapes, shapes_of
-from zactor.values.classes import field_names
-from zactor.values.copying import is_frozen
-from zactor.values.shapes import is_array_type
-from zactor.values.stored import Unkeepable, ValueWriter, packed_other
+from zactor.values.storing.changes import Shapes, shapes_of
+from zactor.values.storing.stored import Unkeepable, ValueWriter, packed_other
+from zactor.values.types.classes import field_names
+from zactor.values.types.shapes import is_array_type
+from zactor.values.wire.copying import is_frozen
 
 SLICE_ITEMS = 1_000
 """The items of a slice. So many objects take about 4 ms."""

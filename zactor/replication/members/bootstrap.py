@@ -23,11 +23,15 @@ from typing import TYPE_CHECKING, Generic, Literal, Protocol, TypeVar
 
 from zactor.errors import DiskFull, Failure, Refused
 from zactor.message import Message
-from zactor.storage.length import EndDoubt
-from zactor.storage.setbacks import clear_setback, read_setback
-
-from .doubts import TORN_PATIENCE_NS, ElectionDoubt, doubt_of, is_related, separate_stores, successor
-from .identity import (
+from zactor.replication.members.doubts import (
+    TORN_PATIENCE_NS,
+    ElectionDoubt,
+    doubt_of,
+    is_related,
+    separate_stores,
+    successor,
+)
+from zactor.replication.members.identity import (
     Heard,
     PeerIdentity,
     PeerMemory,
@@ -38,16 +42,18 @@ from .identity import (
     has_formed,
     new_identity,
 )
-from .identity_file import when_writable
-from .lineage import HasJumped, floor_of, next_lineage
-from .messages import Unavailable
-from .origin import origin_of
+from zactor.replication.members.identity_file import when_writable
+from zactor.replication.members.lineage import HasJumped, floor_of, next_lineage
+from zactor.replication.members.origin import origin_of
+from zactor.replication.messages import Unavailable
+from zactor.storage.length import EndDoubt
+from zactor.storage.setbacks import clear_setback, read_setback
 
 if TYPE_CHECKING:
-    from .lineage_guard import LineageGuard
-    from .member import Member
-    from .protocols import Core
-    from .service import Service
+    from zactor.replication.member import Member
+    from zactor.replication.members.lineage_guard import LineageGuard
+    from zactor.replication.protocols import Core
+    from zactor.replication.requests.service import Service
 
 ASK_S = 1.0
 SEEK_S = 0.1

@@ -15,9 +15,8 @@ from collections.abc import Callable, Collection
 
 import msgspec
 
+from zactor.replication.members.identity import Heard, PeerIdentity
 from zactor.storage.length import EndDoubt
-
-from .identity import Heard, PeerIdentity
 
 TORN_PATIENCE_NS = 20 * 10**9
 """The time for which a member with a torn end waits for a voter that does not answer.

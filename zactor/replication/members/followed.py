@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
-from .identity import PeerIdentity, PeerMemory
+from zactor.replication.members.identity import PeerIdentity, PeerMemory
 
 UNDATED = -1
 """Stands for the index of a change that a member knows only from its own links, which may lag. Any index wins."""

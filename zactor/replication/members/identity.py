@@ -23,8 +23,8 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import msgspec
 
-from .comparing import Difference
-from .origin import FORMER_TOKEN_MAX
+from zactor.replication.guards.comparing import Difference
+from zactor.replication.members.origin import FORMER_TOKEN_MAX
 
 if TYPE_CHECKING:
     from random import Random

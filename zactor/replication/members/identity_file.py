@@ -15,15 +15,14 @@ from msgspec.structs import replace
 
 from zactor.errors import DiskFull
 from zactor.message import decoder, encode
+from zactor.replication.log.logfiles import UnusableLog
+from zactor.replication.log.parts import decoded
+from zactor.replication.log.snapshots import JOURNAL, SNAPSHOT
+from zactor.replication.members.identity import PeerMemory, draw_token
+from zactor.replication.members.lineage import Lineage
 from zactor.storage.disk import Disk
 from zactor.storage.journal import record, scan
 from zactor.storage.length import LENGTH, LENGTH_IN_DOUBT
-
-from .identity import PeerMemory, draw_token
-from .lineage import Lineage
-from .logfiles import UnusableLog
-from .parts import decoded
-from .snapshots import JOURNAL, SNAPSHOT
 
 if TYPE_CHECKING:
     from random import Random

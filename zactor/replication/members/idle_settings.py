@@ -8,10 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from zactor.actor import NodeConfig
+from zactor.replication.clients.client import GIVE_UP_S
+from zactor.replication.members.membership import GROUP_LINKS
 from zactor.units import format_duration, format_size
-
-from .client import GIVE_UP_S
-from .membership import GROUP_LINKS
 
 HEARTBEAT_NS_MIN = 10**6
 

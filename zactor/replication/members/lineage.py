@@ -19,8 +19,7 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from zactor.message import Message
-
-from .session_records import SKIPPED
+from zactor.replication.requests.session_records import SKIPPED
 
 Lineage: TypeAlias = tuple[int, ...]
 """Floors, the latest first; empty for a group that never went back. A later lineage compares as greater."""

@@ -12,18 +12,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from zactor.message import Ref
-
-from .bootstrap import LOOK_S
-from .lineage import Lineage, Superseded, floor_of
-from .messages import NotLeader
-from .protocols import Core, FoundingState, SnapshotActivity
-from .reads import NEVER_NS
-from .roster import Roster
-from .service import Service
+from zactor.replication.members.bootstrap import LOOK_S
+from zactor.replication.members.lineage import Lineage, Superseded, floor_of
+from zactor.replication.members.roster import Roster
+from zactor.replication.messages import NotLeader
+from zactor.replication.protocols import Core, FoundingState, SnapshotActivity
+from zactor.replication.requests.reads import NEVER_NS
+from zactor.replication.requests.service import Service
 
 if TYPE_CHECKING:
-    from .driver import CoreDriver
-    from .member import Member
+    from zactor.replication.driver import CoreDriver
+    from zactor.replication.member import Member
 
 
 @dataclass(eq=False, repr=False)

@@ -17,15 +17,14 @@ import msgspec
 from msgspec.structs import replace
 
 from zactor.message import Message
-from zactor.replication.resizing import ResizeVerdict
-
-from .followed import followed_by, kept_out_by
-from .identity import PeerIdentity, PeerMemory, without_number
-from .membership import KeptOut, MembershipPlan, plan
+from zactor.replication.members.followed import followed_by, kept_out_by
+from zactor.replication.members.identity import PeerIdentity, PeerMemory, without_number
+from zactor.replication.members.membership import KeptOut, MembershipPlan, plan
+from zactor.replication.members.resizing import ResizeVerdict
 
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 SILENT_TIMEOUTS = 10
 """Election timeouts after which a silent member counts as down. Before that, the member may only be busy."""

@@ -1,4 +1,4 @@
-"""One member's part in a restart of its group, peer by peer. `zactor.launchers.group_turns` asks the questions.
+"""One member's part in a restart of its group, peer by peer. `zactor.deploys.rollout.group_turns` asks the questions.
 
 A peer that is *ready* has only read its files. It may still lack entries, or halt on one. So a follower says yes only
 when it has applied all that its leader had committed a moment ago, with the same results. The leader's results count,
@@ -14,24 +14,23 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from zactor.errors import Failure, Unhandled
 from zactor.message import Message, Ref
-
-from .admin import AWAY_S
-from .bootstrap import LOOK_S
-from .coretimer import CoreTimer
-from .defining import Definer
-from .digests import Digests
-from .health import GroupHealth
-from .protocols import FoundingState
-from .regrouping import SILENT_TIMEOUTS
-from .resizing import PeerStanding
-from .results import EntryResults, ReadResults
-from .roster import Roster
-from .service import Service
-from .state_health import GrowingLog, MachineHealth
+from zactor.replication.clients.admin import AWAY_S
+from zactor.replication.consensus.coretimer import CoreTimer
+from zactor.replication.consensus.health import GroupHealth
+from zactor.replication.guards.digests import Digests
+from zactor.replication.guards.results import EntryResults, ReadResults
+from zactor.replication.guards.state_health import GrowingLog, MachineHealth
+from zactor.replication.members.bootstrap import LOOK_S
+from zactor.replication.members.regrouping import SILENT_TIMEOUTS
+from zactor.replication.members.resizing import PeerStanding
+from zactor.replication.members.roster import Roster
+from zactor.replication.protocols import FoundingState
+from zactor.replication.requests.defining import Definer
+from zactor.replication.requests.service import Service
 
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 LAG_NS_MAX = 10**9
 """The time in which a follower must reach the leader's commit index."""

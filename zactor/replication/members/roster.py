@@ -13,17 +13,15 @@ from msgspec.structs import replace
 
 from zactor.errors import Refused
 from zactor.message import Message, Ref
-
-from .identity import node_of, renamed
-from .identity_file import IdentityFile
-from .membership import GROUP_LINKS
+from zactor.replication.members.identity import node_of, renamed
+from zactor.replication.members.identity_file import IdentityFile
+from zactor.replication.members.membership import GROUP_LINKS
 
 if TYPE_CHECKING:
     from zactor.kernel.actors.topology_stamp import TopologyStamp
     from zactor.kernel.cell import Cell
-
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 M = TypeVar("M", bound=Message[Any])
 

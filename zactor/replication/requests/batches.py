@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from zactor.message import decoder, encode
-from zactor.replication.parts import decoded
+from zactor.replication.log.parts import decoded
 
 if TYPE_CHECKING:
-    from .replica import PendingChange
+    from zactor.replication.requests.replica import PendingChange
 
 
 BULK_SIZE = 64 << 10

@@ -1,6 +1,7 @@
 """The entry by which a typed machine gets a new version or new settings: the leader proposes it when all peers want it.
 
-`zactor/machines/definitions.py` says what a definition is. Each peer names the one that it wants in its digest report.
+`zactor/replication/machines/definitions.py` says what a definition is. Each peer names the one that it wants in its
+digest report.
 """
 
 from __future__ import annotations
@@ -9,14 +10,13 @@ from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
 from zactor.errors import Failure
-
-from .comparing import Comparison
-from .service import Service
-from .statemachine import Adapter
+from zactor.replication.guards.comparing import Comparison
+from zactor.replication.requests.service import Service
+from zactor.replication.statemachine import Adapter
 
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 WARN_NS = 30 * 10**9
 """The time after which a definition that is not in force is a warning. A deploy is usually over by then."""

@@ -24,16 +24,15 @@ import msgspec
 from zactor.context import Later
 from zactor.errors import Failure, Overloaded, Refused
 from zactor.message import Message, Ref
+from zactor.replication.members.roster import Roster
+from zactor.replication.messages import FindTermStart, Query, Unavailable, Watch
+from zactor.replication.requests.replica import AnswerReceiver
+from zactor.replication.requests.sessions import Sessions
 from zactor.replication.statemachine import StateMachine, WatchAnswer, Watched
 
-from .messages import FindTermStart, Query, Unavailable, Watch
-from .replica import AnswerReceiver
-from .roster import Roster
-from .sessions import Sessions
-
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 WAITING_MAX = 10_000
 """Most queries and watches that wait at one peer."""

@@ -19,11 +19,10 @@ from zactor.actor import Actor
 from zactor.context import Later
 from zactor.errors import Failure, Overloaded
 from zactor.message import Message
-
-from .machine_guard import SCREEN
-from .messages import EndSession, Renew, SessionExpired, Submit
-from .session_records import encode_change, encode_end, encode_open, encode_own
-from .sessions import Sessions, Standing
+from zactor.replication.guards.machine_guard import SCREEN
+from zactor.replication.messages import EndSession, Renew, SessionExpired, Submit
+from zactor.replication.requests.session_records import encode_change, encode_end, encode_open, encode_own
+from zactor.replication.requests.sessions import Sessions, Standing
 
 BATCH_SIZE = 1 << 20
 """The bytes of changes in a full batch. A batch is applied in one piece, and queries wait meanwhile."""

@@ -15,29 +15,28 @@ from inspect import getattr_static
 from typing import TYPE_CHECKING, ClassVar
 
 from zactor.errors import Corrupt, Failure
+from zactor.replication.guards.bug_log import MachineBugLog
+from zactor.replication.guards.machine_guard import MachineBug, class_of_machine
+from zactor.replication.guards.machine_watch import MachineWatch
+from zactor.replication.guards.results import EntryResults
+from zactor.replication.log.restore_faults import NO_FAILURE, SIMULATED, drawn_failure, failing_after
+from zactor.replication.log.restoring import RestoredLog
+from zactor.replication.members.lineage import floor_above, floor_of
+from zactor.replication.members.origin import origin_of
+from zactor.replication.messages import Deposed, NoSpace, other_group
+from zactor.replication.protocols import InstalledHead
+from zactor.replication.requests.batches import Proposed, decode_batch, encode_batch
+from zactor.replication.requests.logclock import DRAWN, STAMP_NS, LogClock, ShowsLogTime
+from zactor.replication.requests.reads import NEVER_NS, Reads
+from zactor.replication.requests.replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
+from zactor.replication.requests.session_records import SKIPPED, encode_founding, encode_recovery, encode_skip
+from zactor.replication.requests.sessions import Sessions
 from zactor.replication.statemachine import Adapter, StateMachine, Timed
-from zactor.values.classes import is_shipped
-
-from .batches import Proposed, decode_batch, encode_batch
-from .bug_log import MachineBugLog
-from .lineage import floor_above, floor_of
-from .logclock import DRAWN, STAMP_NS, LogClock, ShowsLogTime
-from .machine_guard import MachineBug, class_of_machine
-from .machine_watch import MachineWatch
-from .messages import Deposed, NoSpace, other_group
-from .origin import origin_of
-from .protocols import InstalledHead
-from .reads import NEVER_NS, Reads
-from .replica import AnswerReceiver, CallbackAnswer, PendingChange, RequestHandler
-from .restore_faults import NO_FAILURE, SIMULATED, drawn_failure, failing_after
-from .restoring import RestoredLog
-from .results import EntryResults
-from .session_records import SKIPPED, encode_founding, encode_recovery, encode_skip
-from .sessions import Sessions
+from zactor.values.types.classes import is_shipped
 
 if TYPE_CHECKING:
-    from .member import Member
-    from .protocols import Core
+    from zactor.replication.member import Member
+    from zactor.replication.protocols import Core
 
 OVERLAP = 2
 """The ratio of waiting changes to changes in flight at which the next entry is proposed.

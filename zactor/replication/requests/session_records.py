@@ -2,7 +2,7 @@
 
 Only this module knows the versions of both. A struct is stored as its tag and its fields in order, so a new field goes
 to the end, with a default. Some last fields are left out while they are empty. Keep that, since replays compare
-the bytes. `sessions.py` applies the records, and `zactor/debug/commands.py` shows them.
+the bytes. `sessions.py` applies the records, and `zactor/debug/display/commands.py` shows them.
 """
 
 from __future__ import annotations
@@ -13,10 +13,9 @@ from typing import TypeAlias
 import msgspec
 
 from zactor.message import decoder, encode
-
-from .machine_guard import PART_SIZE_MAX, Seal
-from .messages import Submit
-from .parts import decoded
+from zactor.replication.guards.machine_guard import PART_SIZE_MAX, Seal
+from zactor.replication.log.parts import decoded
+from zactor.replication.messages import Submit
 
 PART_SIZE = 256 << 10
 """Bytes of answers in one part of a snapshot, unless a single one is larger."""

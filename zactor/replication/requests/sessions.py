@@ -24,12 +24,10 @@ from typing import TYPE_CHECKING, TypeAlias
 import msgspec
 
 from zactor.errors import Refused
-from zactor.replication.parts import decoded
-from zactor.replication.statemachine import Entry, Numbering, Rewindable, StateMachine
-
-from .machine_guard import RENUMBER, BugListener, MachineGuard, Seal
-from .messages import WINDOW, OutOfWindow, SessionExpired, Submit
-from .session_records import (
+from zactor.replication.guards.machine_guard import RENUMBER, BugListener, MachineGuard, Seal
+from zactor.replication.log.parts import decoded
+from zactor.replication.messages import WINDOW, OutOfWindow, SessionExpired, Submit
+from zactor.replication.requests.session_records import (
     SKIPPED,
     Answers,
     Changed,
@@ -46,9 +44,10 @@ from .session_records import (
     decode_sessions,
     encode_sessions,
 )
+from zactor.replication.statemachine import Entry, Numbering, Rewindable, StateMachine
 
 if TYPE_CHECKING:
-    from .machine_watch import MachineWatch
+    from zactor.replication.guards.machine_watch import MachineWatch
 
 LEADER_SESSION = 0
 """The session of the leader's own changes. It is never opened, and never ends."""

@@ -23,15 +23,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 import msgspec
 
-from zactor.introspection.frames import (
-    WRAPPER_NAME,
-    as_coroutine,
-    asyncio_function,
-    maker_of_task,
-    unstarted_coroutines,
-)
 from zactor.kernel.events import is_muted
-from zactor.loop.set_order import (
+from zactor.sansio.loop.set_order import (
     ANYIO_CANCELS,
     AS_COMPLETED,
     CancelOrder,
@@ -40,7 +33,14 @@ from zactor.loop.set_order import (
     GivenOrder,
     NumberedGathering,
 )
-from zactor.loop.tasks import DirectWait, LoopCallback, LoopFuture, LoopTask
+from zactor.sansio.loop.tasks import DirectWait, LoopCallback, LoopFuture, LoopTask
+from zactor.system.introspection.frames import (
+    WRAPPER_NAME,
+    as_coroutine,
+    asyncio_function,
+    maker_of_task,
+    unstarted_coroutines,
+)
 
 CALLBACKS_MAX = 250_000
 """Callbacks of one `run_ready`, beyond which the tasks spin. A full history of tasks needs a fifth as many."""

@@ -19,7 +19,7 @@ from collections.abc import Collection
 from types import FrameType
 from typing import Any
 
-from zactor.loop.tasks import LoopCallback, LoopTask, NumberedFuture
+from zactor.sansio.loop.tasks import LoopCallback, LoopTask, NumberedFuture
 
 AS_COMPLETED = ("as_completed", "_AsCompletedIterator.__init__")
 """The function of asyncio that makes the tasks of `as_completed`: until Python 3.12, and later."""

@@ -23,10 +23,10 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, Protocol
 
 from zactor.errors import Cancelled
-from zactor.introspection.frames import WRAPPER_NAME, waiting_frames
+from zactor.system.introspection.frames import WRAPPER_NAME, waiting_frames
 
 if TYPE_CHECKING:
-    from zactor.loop.driven import DrivenLoop
+    from zactor.sansio.loop.driven import DrivenLoop
 
 
 class TaskCancelled(Cancelled, CancelledError):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from zactor.errors import UserError
 from zactor.system.files import temporary_path
-from zactor.values.text import decode_text, is_plain_utf8
+from zactor.values.texts.text import decode_text, is_plain_utf8
 
 if TYPE_CHECKING:
     import ssl

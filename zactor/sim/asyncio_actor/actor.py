@@ -13,10 +13,14 @@ from functools import cached_property, partial, wraps
 from typing import Any
 
 from zactor.actor import ASYNC, WITH_ENVELOPE, Actor, Down, Up, on
-from zactor.asyncio_actor.addresses import address_of, named_by
-from zactor.asyncio_actor.loop import ProgramLoop
-from zactor.asyncio_actor.network import Network, PathFaults, PeerState
-from zactor.asyncio_actor.packets import (
+from zactor.debug.replays.alone import ReplayWorld
+from zactor.errors import Overloaded, UserError
+from zactor.kernel.cell import NOTHING, Cell, Wait, without_ask
+from zactor.message import Envelope, Ref
+from zactor.sim.asyncio_actor.addresses import address_of, named_by
+from zactor.sim.asyncio_actor.loop import ProgramLoop
+from zactor.sim.asyncio_actor.network import Network, PathFaults, PeerState
+from zactor.sim.asyncio_actor.packets import (
     Accept,
     Connect,
     Datagram,
@@ -29,10 +33,6 @@ from zactor.asyncio_actor.packets import (
     Wake,
     Window,
 )
-from zactor.debug.alone import ReplayWorld
-from zactor.errors import Overloaded, UserError
-from zactor.kernel.cell import NOTHING, Cell, Wait, without_ask
-from zactor.message import Envelope, Ref
 from zactor.sim.virtual import VirtualWorld
 from zactor.sim.world import ProcessWorld
 from zactor.topology.model import only_simulated_text

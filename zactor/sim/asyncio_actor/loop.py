@@ -25,17 +25,17 @@ from types import FrameType
 from typing import Any, Protocol
 from weakref import WeakKeyDictionary
 
-from zactor.asyncio_actor.failures import FailedFuture
-from zactor.asyncio_actor.handles import ProgramHandle, ProgramTimer
-from zactor.asyncio_actor.network import Network, Outside
-from zactor.asyncio_actor.socket_loop import SocketLoop, collecting
-from zactor.asyncio_actor.threads import THREAD_S_MAX, WorkerThreads
 from zactor.errors import is_own_file
-from zactor.introspection.frames import PRIMITIVE_MODULES, as_coroutine, waiting_frames
-from zactor.loop.set_order import NumberedGathering
-from zactor.loop.tasks import LoopFuture, LoopTask
-from zactor.sim.escapes import escape, is_of_python, place_of
-from zactor.sim.programs import ProgramGuard
+from zactor.sansio.loop.set_order import NumberedGathering
+from zactor.sansio.loop.tasks import LoopFuture, LoopTask
+from zactor.sim.asyncio_actor.failures import FailedFuture
+from zactor.sim.asyncio_actor.handles import ProgramHandle, ProgramTimer
+from zactor.sim.asyncio_actor.network import Network, Outside
+from zactor.sim.asyncio_actor.socket_loop import SocketLoop, collecting
+from zactor.sim.asyncio_actor.threads import THREAD_S_MAX, WorkerThreads
+from zactor.sim.guards.escapes import escape, is_of_python, place_of
+from zactor.sim.guards.programs import ProgramGuard
+from zactor.system.introspection.frames import PRIMITIVE_MODULES, as_coroutine, waiting_frames
 
 ROUNDS_MAX = 10_000
 """So often the loop may rest and go on in one turn. More is spinning, as with a writer that never waits."""

@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from zactor.asyncio_actor.addresses import (
+from zactor.sim.asyncio_actor.addresses import (
     ANY,
     LOOPBACK,
     Endpoint,
@@ -26,11 +26,11 @@ from zactor.asyncio_actor.addresses import (
     os_error,
     text_of,
 )
-from zactor.asyncio_actor.packets import Accept, Connect, Datagram, Packet, Receipt, Reset, Segment, Unreachable
+from zactor.sim.asyncio_actor.packets import Accept, Connect, Datagram, Packet, Receipt, Reset, Segment, Unreachable
 
 if TYPE_CHECKING:
-    from zactor.asyncio_actor.ports import Port
-    from zactor.asyncio_actor.streams import Stream
+    from zactor.sim.asyncio_actor.ports import Port
+    from zactor.sim.asyncio_actor.streams import Stream
 
 FREE_PORTS = range(32768, 61000)
 """The ports that Linux chooses from."""

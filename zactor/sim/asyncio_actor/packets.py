@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 
 from msgspec.structs import asdict
 
-from zactor.debug.packet_texts import brief_fields
+from zactor.debug.display.packet_texts import brief_fields
 from zactor.message import Message
 
 __wire__ = "asyncio"

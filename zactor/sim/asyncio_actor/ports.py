@@ -8,12 +8,12 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
-from zactor.asyncio_actor.addresses import ANY, Endpoint, endpoint_of, os_error, text_of
-from zactor.asyncio_actor.packets import BUFFER_BYTES, Connect, Datagram
-from zactor.asyncio_actor.streams import Keepalive, Stream
+from zactor.sim.asyncio_actor.addresses import ANY, Endpoint, endpoint_of, os_error, text_of
+from zactor.sim.asyncio_actor.packets import BUFFER_BYTES, Connect, Datagram
+from zactor.sim.asyncio_actor.streams import Keepalive, Stream
 
 if TYPE_CHECKING:
-    from zactor.asyncio_actor.network import Network
+    from zactor.sim.asyncio_actor.network import Network
 
 DATAGRAM_BYTES_MAX = 65_507
 """The most that UDP carries over IPv4."""

@@ -17,11 +17,11 @@ from contextvars import Context, copy_context
 from socket import SOCK_STREAM, SocketType
 from typing import Any
 
-from zactor.asyncio_actor import system_calls
-from zactor.asyncio_actor.network import Network
-from zactor.asyncio_actor.ports import Port
-from zactor.asyncio_actor.sockets import ProgramSocket
-from zactor.loop.driven import DrivenLoop
+from zactor.sansio.loop.driven import DrivenLoop
+from zactor.sim.asyncio_actor import system_calls
+from zactor.sim.asyncio_actor.network import Network
+from zactor.sim.asyncio_actor.ports import Port
+from zactor.sim.asyncio_actor.sockets import ProgramSocket
 
 FIRST_DESCRIPTOR = 1 << 30
 """No real descriptor is so high, so a call of the real system with a simulated one reaches nothing."""

@@ -13,9 +13,9 @@ import struct
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from zactor.asyncio_actor.addresses import Endpoint, endpoint_of, os_error
-from zactor.asyncio_actor.ports import OPTIONS, Port
-from zactor.asyncio_actor.streams import Stream
+from zactor.sim.asyncio_actor.addresses import Endpoint, endpoint_of, os_error
+from zactor.sim.asyncio_actor.ports import OPTIONS, Port
+from zactor.sim.asyncio_actor.streams import Stream
 
 _OPTION_NAMES = {(each.level, getattr(socket, name)): name for name, each in OPTIONS.items() if hasattr(socket, name)}
 _PEEK = int(socket.MSG_PEEK)  # the arithmetic of an enum is slow

@@ -14,8 +14,8 @@ import math
 from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
-from zactor.asyncio_actor.addresses import Endpoint, os_error, text_of
-from zactor.asyncio_actor.packets import (
+from zactor.sim.asyncio_actor.addresses import Endpoint, os_error, text_of
+from zactor.sim.asyncio_actor.packets import (
     BUFFER_BYTES,
     Accept,
     Connect,
@@ -28,7 +28,7 @@ from zactor.asyncio_actor.packets import (
 )
 
 if TYPE_CHECKING:
-    from zactor.asyncio_actor.network import Network, PeerState
+    from zactor.sim.asyncio_actor.network import Network, PeerState
 
 SEGMENT_BYTES_MAX = 64 << 10
 

@@ -21,10 +21,10 @@ from contextlib import suppress
 from types import FrameType, ModuleType
 from typing import Any
 
-from zactor.asyncio_actor.addresses import ANY, LOOPBACK, is_local, literal
-from zactor.asyncio_actor.sockets import blank_socket
 from zactor.errors import is_own_file
-from zactor.sim.escapes import frames_of_program, is_of_python, programs
+from zactor.sim.asyncio_actor.addresses import ANY, LOOPBACK, is_local, literal
+from zactor.sim.asyncio_actor.sockets import blank_socket
+from zactor.sim.guards.escapes import frames_of_program, is_of_python, programs
 
 _PROTOCOLS = {socket.SOCK_STREAM: socket.IPPROTO_TCP, socket.SOCK_DGRAM: socket.IPPROTO_UDP, socket.SOCK_RAW: 0}
 

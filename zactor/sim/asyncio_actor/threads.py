@@ -18,8 +18,8 @@ from contextvars import Context
 from types import FunctionType
 from typing import Any
 
-from zactor.loop.tasks import LoopFuture
-from zactor.sim.escapes import is_users_file
+from zactor.sansio.loop.tasks import LoopFuture
+from zactor.sim.guards.escapes import is_users_file
 
 THREAD_S_MIN = 0.0001
 THREAD_S_MAX = 0.002

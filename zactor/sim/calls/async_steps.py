@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeAlias
 
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 
 Plan: TypeAlias = Callable[[int, Callable[[], None]], None]
 """Calls a function at a time of the simulation, in nanoseconds."""

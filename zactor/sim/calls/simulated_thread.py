@@ -1,4 +1,4 @@
-"""Tells code whether it runs in the thread that a simulation has given a step: see `zactor/sim/waiting_steps.py`."""
+"""Tells code whether it runs in the thread that a simulation has given a step: see `waiting_steps.py`."""
 
 from __future__ import annotations
 

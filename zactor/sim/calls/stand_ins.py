@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 
 from zactor.errors import Cancelled
 from zactor.kernel.events import step_owner
-from zactor.sim.escapes import SimulationEscape, StandIns, sleeps_s
-from zactor.sim.waiting_steps import in_turns, is_attempt, may_ask
+from zactor.sim.calls.waiting_steps import in_turns, is_attempt, may_ask
+from zactor.sim.guards.escapes import SimulationEscape, StandIns, sleeps_s
 from zactor.system.names import addresses_of, only_localhost
-from zactor.values.hints import signature_of
+from zactor.values.types.hints import signature_of
 from zactor.world import Call, CallCancelled, InThread, Iterate, Iteration, as_result
 
 

@@ -20,8 +20,8 @@ from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from zactor.errors import Cancelled
-from zactor.sim.escapes import is_users_file, sleeps_s, watch_this_thread
-from zactor.sim.simulated_thread import simulated_thread
+from zactor.sim.calls.simulated_thread import simulated_thread
+from zactor.sim.guards.escapes import is_users_file, sleeps_s, watch_this_thread
 
 REACHED_MAX = 2_000
 """The most functions, classes and other objects in which `may_ask` looks for a call."""

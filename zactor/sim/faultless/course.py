@@ -31,9 +31,9 @@ from zactor.sim.faultless.rest import (
     quickening,
     unfinished_in,
 )
+from zactor.sim.faults.targets import FaultTargets
 from zactor.sim.heap import SECOND_NS
-from zactor.sim.seen import ClientHistory
-from zactor.sim.targets import FaultTargets
+from zactor.sim.results.seen import ClientHistory
 from zactor.sim.world import Simulation
 from zactor.topology.trials import Fault
 

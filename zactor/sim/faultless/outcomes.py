@@ -29,9 +29,9 @@ from zactor.kernel.streaming.stream_reader import StreamInflow
 from zactor.kernel.topics.publishing import Reach
 from zactor.message import parse_id
 from zactor.sim.faultless.rest import is_users_message, message_name
-from zactor.values.event_names import BY_USER
-from zactor.values.masking import masked_text
-from zactor.values.phrases import counted
+from zactor.values.secrets.masking import masked_text
+from zactor.values.texts.event_names import BY_USER
+from zactor.values.texts.phrases import counted
 from zactor.world import Call, InThread
 
 ATTEMPTS_MIN = 10

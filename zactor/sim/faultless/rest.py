@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Literal, NamedTuple
 
 from zactor.account.troubles import Trouble, function_names, node_of, place_of
-from zactor.debug.attributes import attributes_of
+from zactor.debug.changes.attributes import attributes_of
 from zactor.errors import is_own_module
 from zactor.kernel.actors.waits import timer_name
 from zactor.kernel.cell import Cell, Task
@@ -21,7 +21,7 @@ from zactor.kernel.queries.work import open_laters
 from zactor.kernel.scheduler import Kernel
 from zactor.message import CLIENT_NUMBER, INCARNATION_BITS, SEQUENCE_BITS
 from zactor.system.stacks import suspended_calls
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 GROWTH_MIN = 8
 """A holding has grown only if it has gained so many items in the second half of the clients' time."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from zactor.sim.swarm import most_clients
+from zactor.sim.faults.swarm import most_clients
 from zactor.topology.hosts import at_place
 from zactor.topology.model import Topology
 from zactor.topology.placement import with_replicas

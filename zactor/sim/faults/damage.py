@@ -7,8 +7,8 @@ from collections.abc import Callable
 import msgspec
 
 from zactor.kernel.cell import Cell
-from zactor.replication.snapshots import JOURNAL, SNAPSHOT, numbers
-from zactor.seams.seam import Seam
+from zactor.replication.log.snapshots import JOURNAL, SNAPSHOT, numbers
+from zactor.seams import Seam
 from zactor.sim.disk import Files, Key, Machine
 from zactor.sim.heap import IntegerRng
 from zactor.storage.journal import HEADER, scan

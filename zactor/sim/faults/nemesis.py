@@ -15,7 +15,7 @@ from typing import Literal
 
 from zactor.sim.clock import SimClock
 from zactor.sim.disk import Machine
-from zactor.sim.down_limits import DownLimits
+from zactor.sim.faults.down_limits import DownLimits
 from zactor.sim.launcher import SimLauncher
 from zactor.sim.network import NetworkPath
 from zactor.sim.paths import Bottleneck, SteadyPaths

@@ -16,10 +16,10 @@ from zactor.kernel.cell import Cell, Wait
 from zactor.kernel.queries.inspection import early_warnings
 from zactor.message import CLIENT_NUMBER, Message, Ref
 from zactor.replication.member import Member
-from zactor.replication.resizing import ROUND_S, ResizeVerdict, decide
+from zactor.replication.members.resizing import ROUND_S, ResizeVerdict, decide
+from zactor.sim.faults.nemesis import Nemesis
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, IntegerRng
 from zactor.sim.launcher import SimLauncher
-from zactor.sim.nemesis import Nemesis
 from zactor.sim.trace import FAULT
 from zactor.sim.virtual import Outside
 from zactor.sim.world import Simulation

@@ -11,15 +11,15 @@ from itertools import product
 from typing import NamedTuple
 
 from zactor.kernel.cell import Cell
-from zactor.replication.logfiles import MEND
+from zactor.replication.log.logfiles import MEND
 from zactor.replication.member import Member
+from zactor.replication.members.resizing import LetGo, MayGo, Welcome
 from zactor.replication.messages import Recover
-from zactor.replication.resizing import LetGo, MayGo, Welcome
-from zactor.sim.damage import cut_journals, flip_log, shard_faults
 from zactor.sim.disk import Files, Machine
+from zactor.sim.faults.damage import cut_journals, flip_log, shard_faults
+from zactor.sim.faults.operator import OPERATOR, SLIPS, SimOperator, Steps
+from zactor.sim.faults.timelines import LostSpan
 from zactor.sim.heap import SECOND_NS, WALL_NS
-from zactor.sim.operator import OPERATOR, SLIPS, SimOperator, Steps
-from zactor.sim.timelines import LostSpan
 from zactor.storage.setbacks import Setback, marking
 from zactor.topology.model import NodeSpec, Topology, node_name
 from zactor.topology.placement import with_replicas

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection
 from typing import NamedTuple
 
-from zactor.sim.procedures import LEAST
+from zactor.sim.faults.procedures import LEAST
 from zactor.topology.hosts import at_place, zone_of
 from zactor.topology.model import Process, Topology
 from zactor.topology.trials import FAULTS, ON_REQUEST, Trial

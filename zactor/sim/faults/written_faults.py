@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from zactor.sim.nemesis import Nemesis
-from zactor.sim.trial_account import SPARED, TOO_LATE
+from zactor.sim.faults.nemesis import Nemesis
+from zactor.sim.results.trial_account import SPARED, TOO_LATE
 from zactor.topology.trials import Fault
 
 _AWAITED = {"fail_sync": "sync", "misdirect": "read", "refuse": "such message", "fail_restore": "snapshot"}

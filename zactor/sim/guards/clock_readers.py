@@ -12,7 +12,7 @@ from __future__ import annotations
 import weakref
 from types import FrameType
 
-from zactor.sim.lasting_objects import self_in
+from zactor.sim.guards.lasting_objects import self_in
 
 WAIT_NS_MIN = 1_000_000
 """A shorter time between two readings is no wait. So a test that does not wait gives its actors the same times."""

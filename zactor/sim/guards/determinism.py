@@ -1,6 +1,6 @@
 """Checks the source of actor classes for calls that no simulation can repeat, such as clocks and sockets.
 
-No handler runs. This module has the rules, and `introspection/source_uses.py` reads the source. Calls that the
+No handler runs. This module has the rules, and `system/introspection/source_uses.py` reads the source. Calls that the
 source does not show, such as methods of a library's object, are found by the guards while a simulation runs.
 """
 
@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import Any
 
 from zactor.actor import Actor, describe
-from zactor.introspection.source_uses import Objection, forbidden_uses
-from zactor.plugins import registry
-from zactor.sim.escapes import CHANCE, CLOCK, DISK, FORBIDDEN, MESSAGES, THREAD
+from zactor.sim.guards.escapes import CHANCE, CLOCK, DISK, FORBIDDEN, MESSAGES, THREAD
+from zactor.system.introspection.source_uses import Objection, forbidden_uses
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.model import Topology
+from zactor.topology.plugins import registry
 
 _MORE: list[tuple[str, str, tuple[str, ...], str]] = [
     ("time", "", ("localtime", "gmtime", "ctime", "process_time", "process_time_ns", "thread_time"), CLOCK),

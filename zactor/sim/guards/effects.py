@@ -24,7 +24,8 @@ from typing import Any
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from zactor.errors import is_own_file
-from zactor.sim.escapes import (
+from zactor.sim.calls.simulated_thread import simulated_thread
+from zactor.sim.guards.escapes import (
     SimulationEscape,
     frames_of_program,
     is_package_data,
@@ -33,7 +34,6 @@ from zactor.sim.escapes import (
     place_of,
     programs,
 )
-from zactor.sim.simulated_thread import simulated_thread
 from zactor.system.files import path_of
 from zactor.topology.model import Topology
 
@@ -74,18 +74,20 @@ _UNAUDITED = (
 _OF_ZMQ = ("zmq:Socket.connect", "zmq:Socket.bind")
 """These get their events only once somebody imports zmq, which a simulation does not need."""
 
-LOGGERS = ("logging.", "structlog.", "loguru.", "zactor.debug.capture.")
+LOGGERS = ("logging.", "structlog.", "loguru.", "zactor.logs.capture.")
 
-_REAL = (*LOGGERS, "pdb.", "bdb.", "debugpy.", "pydevd", "_pydev", "coverage.", "zactor.plugins.")
+_IMPORTERS = ("zactor.topology.plugins.", "zactor.deploys.code.")
+
+_REAL = (*LOGGERS, "pdb.", "bdb.", "debugpy.", "pydevd", "_pydev", "coverage.", *_IMPORTERS)
 """The modules that stay real with all that they call, such as a user's log handler, or the import of a kind."""
 
 _READERS = ("importlib.", "linecache.", "mimetypes.", "zoneinfo.")
 """These stay real, but a user's code that they call does not: a handler may import a module that opens a database."""
 
-_TOOLS = tuple(f"zactor.{name}." for name in ("sim", "testing", "trials", "recording", "debug", "cli"))
+_TOOLS = tuple(f"zactor.{name}." for name in ("sim", "testing", "trials", "recording", "debug", "logs", "cli"))
 """The packages that write recordings, logs and bundles. Any other code of zactor works for its caller."""
 
-_RUNNERS = ("zactor.sim.stand_ins.", "zactor.loop.", "zactor.asyncio_actor.")
+_RUNNERS = ("zactor.sim.calls.stand_ins.", "zactor.sansio.loop.", "zactor.sim.asyncio_actor.")
 """The modules that call any function for an actor, even `os.remove` itself."""
 
 _SWITCH = "_switch.<locals>.call_real_or_simulated"
@@ -241,7 +243,7 @@ def _callers_of(frame: FrameType | None) -> tuple[list[FrameType], str] | None:
                 has_user = has_user or is_users_file(file)
         elif has_user or (frames and module.startswith(("zactor.kernel.", *_TOOLS))):
             return frames, module
-        elif module.startswith(_TOOLS) and module not in ("zactor.sim.escapes.", "zactor.sim.effects."):
+        elif module.startswith(_TOOLS) and module not in ("zactor.sim.guards.escapes.", "zactor.sim.guards.effects."):
             return None
         frame = frame.f_back
     return frames, ""

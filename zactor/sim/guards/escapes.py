@@ -49,17 +49,17 @@ from types import BuiltinFunctionType, ClassMethodDescriptorType, FrameType, Fun
 from typing import Any, NamedTuple, Protocol
 
 from zactor.actor import Actor
-from zactor.debug.package_readings import UPTIME_NS
+from zactor.debug.replays.package_readings import UPTIME_NS
 from zactor.errors import UserError, ZactorError
-from zactor.introspection.heap import mapping_behind
 from zactor.kernel.events import step_owner
-from zactor.sim.clock_readers import ClockReaders
+from zactor.sim.guards.clock_readers import ClockReaders
+from zactor.sim.guards.lasting_objects import LastingObjects, self_in
+from zactor.sim.guards.package_world import READ_NS, SPIN_READINGS, PackageWorld, running_cell
+from zactor.sim.guards.spinning import SPIN_WARNINGS
+from zactor.sim.guards.stored_functions import StoredFunction, in_container, stored_in
 from zactor.sim.heap import WALL_NS
-from zactor.sim.lasting_objects import LastingObjects, self_in
-from zactor.sim.package_world import READ_NS, SPIN_READINGS, PackageWorld, running_cell
-from zactor.sim.spinning import SPIN_WARNINGS
-from zactor.sim.stored_functions import StoredFunction, in_container, stored_in
-from zactor.values.text import did_you_mean
+from zactor.system.introspection.heap import mapping_behind
+from zactor.values.texts.text import did_you_mean
 
 
 class SimulationEscape(ZactorError):
@@ -69,7 +69,7 @@ class SimulationEscape(ZactorError):
     """
 
 
-_OWN = str(Path(__file__).resolve().parents[1]) + os.sep
+_OWN = str(Path(__file__).resolve().parents[2]) + os.sep
 _LIBRARIES = tuple(
     str(Path(sysconfig.get_path(name)).resolve()) + os.sep for name in ("stdlib", "platstdlib", "purelib", "platlib")
 )
@@ -110,11 +110,11 @@ may come at any moment.
 _READ_TABLES = ("linecache", "mimetypes", "zoneinfo")
 """The modules of Python that read sources or tables of the system, once. They stay real in a program, too."""
 
-_OF_LOOPS = (f"{_OWN}loop{os.sep}", f"{_OWN}asyncio_actor{os.sep}")
+_OF_LOOPS = (f"{_OWN}sansio/loop/", f"{_OWN}sim/asyncio_actor/")
 """The folders of zactor that call the functions of a program. They use no guarded function themselves."""
 
 _KERNEL = f"{_OWN}kernel{os.sep}"
-_CALLS_MACHINES = f"{_OWN}replication{os.sep}machine_guard.py"
+_CALLS_MACHINES = f"{_OWN}replication/guards/machine_guard.py"
 
 _OF_MACHINE = (
     "a state machine cannot use it, since its peers would differ; take the time from the command's entry, "

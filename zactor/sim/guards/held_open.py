@@ -19,11 +19,11 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from zactor.errors import is_own_file
-from zactor.introspection.heap import objects_of, parts_of
-from zactor.plugins import registry
-from zactor.sim.effects import LOGGERS, EffectGuard
-from zactor.sim.escapes import is_users_file
+from zactor.sim.guards.effects import LOGGERS, EffectGuard
+from zactor.sim.guards.escapes import is_users_file
 from zactor.system.files import open_handles, path_of
+from zactor.system.introspection.heap import objects_of, parts_of
+from zactor.topology.plugins import registry
 
 _NOT_ENTERED = (*LOGGERS, "asyncio.", "_pytest.", "zactor.testing.")
 """The objects of these modules hold logs, the sockets that wake a loop, and all that a test uses."""

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
-from zactor.debug.package_readings import run_as_turn
+from zactor.debug.replays.package_readings import run_as_turn
 from zactor.kernel.actors.life import Lifecycle
 from zactor.kernel.cell import Cell
 from zactor.kernel.scheduler import Kernel
@@ -29,7 +29,9 @@ _TURNS = frozenset(
 )
 """The code of the functions that run an actor. Each has the parameter `cell`."""
 
-_OUTSIDE = frozenset(("zactor.sim.stand_ins", "zactor.sim.world", "zactor.debug.alone", "zactor.debug.watch"))
+_OUTSIDE = frozenset(
+    ("zactor.sim.calls.stand_ins", "zactor.sim.world", "zactor.debug.replays.alone", "zactor.debug.replays.watch")
+)
 """The modules whose calls within a turn happen only in the run, or only in the replay: threads, and observers."""
 
 

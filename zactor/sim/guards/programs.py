@@ -18,8 +18,8 @@ from signal import setitimer  # under this name it has no guard, which each run 
 from types import CodeType, FrameType
 
 from zactor.errors import is_own_file
-from zactor.sim.effects import add_hook
-from zactor.sim.escapes import escape, frames_of_program, programs
+from zactor.sim.guards.effects import add_hook
+from zactor.sim.guards.escapes import escape, frames_of_program, programs
 
 SAMPLE_S = 0.02
 

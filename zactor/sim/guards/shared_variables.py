@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from zactor.account.troubles import Trouble
 from zactor.errors import is_own_file, is_own_module
-from zactor.sim.escapes import is_users_file
+from zactor.sim.guards.escapes import is_users_file
 
 PARTS_MAX = 20_000
 """The most parts of one variable that are compared. Beyond these, only the lengths of its containers count."""

@@ -17,8 +17,8 @@ from msgspec import Raw
 from msgspec.structs import astuple
 
 from zactor.clocks.hlc import merge
-from zactor.debug.commands import STEP_WIRES, command_names
-from zactor.debug.packet_texts import NAMED_PACKETS
+from zactor.debug.display.commands import STEP_WIRES, command_names
+from zactor.debug.display.packet_texts import NAMED_PACKETS
 from zactor.kernel.cell import Mail, Wait, asking
 from zactor.kernel.connections.lane import Lane
 from zactor.kernel.connections.link import CLOSED, GREETING, OPEN, WELCOMED, PeerLink, Send, SessionBegun
@@ -28,7 +28,7 @@ from zactor.kernel.formats.layouts import Layout, layout_of, signed_and_packer
 from zactor.kernel.formats.wire import CHAIN_LENGTH_MAX, LETTER_BYTES, Asked, Asking, Letter
 from zactor.kernel.scheduler import Kernel
 from zactor.message import Load, Message, Opaque, Ref, bulk_fields, encode
-from zactor.values.bulk import packed_alone
+from zactor.values.wire.bulk import packed_alone
 
 if TYPE_CHECKING:
     from zactor.sim.light.world import LightNetwork, LightPath, LightWorld

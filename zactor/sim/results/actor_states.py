@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from zactor.debug.attributes import named_attributes
-from zactor.debug.changes import ChangeFinder
-from zactor.debug.snapshot_texts import value_text
+from zactor.debug.changes.attributes import named_attributes
+from zactor.debug.changes.changes import ChangeFinder
+from zactor.debug.changes.snapshot_texts import value_text
 from zactor.kernel.cell import Cell
 from zactor.sim.world import Simulation
-from zactor.values.phrases import counted, shortened
-from zactor.values.secret import BLANK, Secret, is_secret, parts_in
-from zactor.values.text import one_line
+from zactor.values.secrets.secret import BLANK, Secret, is_secret, parts_in
+from zactor.values.texts.phrases import counted, shortened
+from zactor.values.texts.text import one_line
 
 ACTORS_MAX = 10
 VALUE_LENGTH_MAX = 30

@@ -14,7 +14,7 @@ from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.storage.atomic import write_output
 from zactor.topology.model import Topology
 from zactor.topology.read import read
-from zactor.values.text import read_text
+from zactor.values.texts.text import read_text
 from zactor.version import VERSION
 
 FORMAT = 5

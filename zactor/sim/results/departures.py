@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from zactor.judges.workload import ANSWERED, FAILED, UNKNOWN
-from zactor.sim.seen import ClientHistory
+from zactor.sim.results.seen import ClientHistory
 from zactor.sim.world import Log, ProcessWorld, Simulation
-from zactor.values.event_names import BY_USER
+from zactor.values.texts.event_names import BY_USER
 
 
 class Departures:

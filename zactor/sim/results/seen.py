@@ -16,8 +16,8 @@ from zactor.judges.history import History, Operation
 from zactor.judges.judge import NO_ANSWERS, judge_named, model_named
 from zactor.judges.verdict import Verdict
 from zactor.judges.workload import ANSWERED, BAD_ANSWER, FAILED, FINISHED, INVOKED, UNKNOWN
-from zactor.plugins import registry
-from zactor.values.event_names import BY_USER
+from zactor.topology.plugins import registry
+from zactor.values.texts.event_names import BY_USER
 
 ENOUGH_AFTER = 3
 """The number of operations of each client that must succeed after the healing."""
@@ -175,7 +175,7 @@ def _spans_timelines(judge: str, folder: Path) -> bool:
 
 # --- the lines of users' code in the text of a traceback
 _FRAME = re.compile(r'File "([^"]+)", line ([0-9]+)')
-_OWN_FOLDER = f"{Path(__file__).resolve().parents[1]}/"
+_OWN_FOLDER = f"{Path(__file__).resolve().parents[2]}/"
 
 
 def places_in(traceback: str) -> list[str]:

@@ -24,8 +24,8 @@ from msgspec.structs import replace
 from zactor.judges.workload import INVOKED
 from zactor.sim.heap import MILLISECOND_NS, SECOND_NS, START_NS
 from zactor.sim.light.run import light_runner
+from zactor.sim.results.seen import UNEXPLAINED, sort_of_mistake
 from zactor.sim.runner import SeedPlan, SeedResult, run
-from zactor.sim.seen import UNEXPLAINED, sort_of_mistake
 from zactor.sim.world import Log
 from zactor.topology.model import Topology
 

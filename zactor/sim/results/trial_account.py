@@ -11,8 +11,8 @@ from zactor.account.witness import Record, Unexplained
 from zactor.judges.judge import NAMES
 from zactor.judges.models import BUILT_IN
 from zactor.judges.remarks import has_read_back
-from zactor.sim.aimless import aimless_warnings
-from zactor.sim.seen import UNEXPLAINED, ClientHistory
+from zactor.sim.faults.aimless import aimless_warnings
+from zactor.sim.results.seen import UNEXPLAINED, ClientHistory
 from zactor.topology.model import Topology
 from zactor.topology.trials import Fault, Trial
 

@@ -20,20 +20,20 @@ from msgspec.structs import replace
 from zactor.judges.workload import ANSWERED
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import decode_frame
-from zactor.sim import swarm
+from zactor.sim.faults import swarm
+from zactor.sim.faults.nemesis import Nemesis
+from zactor.sim.faults.targets import FaultTargets, targets_of
 from zactor.sim.heap import SECOND_NS, IntegerRng
 from zactor.sim.light.links import LightCue
 from zactor.sim.light.run import FAULT_KINDS
 from zactor.sim.light.world import Content, LightPath, LightSimulation
-from zactor.sim.nemesis import Nemesis
 from zactor.sim.search.holds import PathHolds
 from zactor.sim.search.storm import CuePair, may_start_at_once
 from zactor.sim.search.tactics import WARM_ANSWERS, Shape, Tactics
-from zactor.sim.targets import FaultTargets, targets_of
 from zactor.sim.world import Log, Simulation
 from zactor.topology.model import Topology
 from zactor.topology.trials import FAULTS, Fault, Trial
-from zactor.values.event_names import sort_of_event
+from zactor.values.texts.event_names import sort_of_event
 
 CERTAIN = 1 << 30
 """The chance of a move that is always made."""

@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from zactor.sim import runner, swarm
+from zactor.sim import runner
+from zactor.sim.faults import swarm
 from zactor.sim.heap import MILLISECOND_NS, Heap, IntegerRng
 from zactor.sim.light.run import HealedRun, LightRun, UnhealedRun, light_bounds
 from zactor.sim.runner import SeedPlan, TrialClasses

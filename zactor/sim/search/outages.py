@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from zactor.sim import runner, swarm
+from zactor.sim import runner
+from zactor.sim.faults import swarm
+from zactor.sim.faults.targets import targets_of
 from zactor.sim.heap import MILLISECOND_NS, Heap, IntegerRng
 from zactor.sim.runner import SeedPlan
 from zactor.sim.search.short_runs import slow_answers
-from zactor.sim.targets import targets_of
 from zactor.topology.model import Topology
 
 KINDS = ("partition", "partition", "partition", "pause")

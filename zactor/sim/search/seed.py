@@ -17,18 +17,18 @@ from zactor.account.troubles import Trouble, merged
 from zactor.errors import UserError
 from zactor.sim import runner
 from zactor.sim.bounds import tiny
-from zactor.sim.escapes import guarded
 from zactor.sim.faultless.course import ClientLoad, load_after, single_faults
+from zactor.sim.faults.targets import targets_of
+from zactor.sim.guards.escapes import guarded
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.light.run import lack_of, light_bounds
+from zactor.sim.results.shrink import is_same_failure
 from zactor.sim.runner import CHECK_FAILED, SeedPlan, SeedResult
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.outages import draw_outage
 from zactor.sim.search.short_runs import ShortRun, run_short
 from zactor.sim.search.storm import CuePair
 from zactor.sim.search.ticking import ticking_clocks
-from zactor.sim.shrink import is_same_failure
-from zactor.sim.targets import targets_of
 from zactor.topology.model import Topology
 
 BUDGET_PERCENT = 70

@@ -6,13 +6,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zactor.sim import runner, swarm
+from zactor.sim import runner
 from zactor.sim.bounds import draw_bounds
+from zactor.sim.faults import swarm
+from zactor.sim.faults.targets import FaultTargets, targets_of
 from zactor.sim.heap import MILLISECOND_NS, Heap, IntegerRng
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.sim.search.storm import CuePair, Storm
 from zactor.sim.search.weather import Weather, draw_weather
-from zactor.sim.targets import FaultTargets, targets_of
 from zactor.topology.model import Topology
 from zactor.topology.trials import Fault
 

@@ -17,20 +17,20 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zactor.debug.commands import encoded_command_names
-from zactor.debug.packet_texts import name_in
+from zactor.debug.display.commands import encoded_command_names
+from zactor.debug.display.packet_texts import name_in
 from zactor.kernel.formats.layouts import MARK
 from zactor.kernel.formats.wire import decode_frame
-from zactor.sim import swarm
+from zactor.sim.faults import swarm
+from zactor.sim.faults.nemesis import Nemesis
+from zactor.sim.faults.targets import FaultTargets
 from zactor.sim.heap import IntegerRng
-from zactor.sim.nemesis import Nemesis
 from zactor.sim.search.weather import Weather
-from zactor.sim.targets import FaultTargets
 from zactor.sim.world import Log, Simulation
 from zactor.supervision import Supervision
 from zactor.topology.model import Topology
 from zactor.topology.trials import Fault
-from zactor.values.event_names import sort_of_event
+from zactor.values.texts.event_names import sort_of_event
 
 Cue = tuple[str, str]
 """The class of the message that caused a message, or "" for a timer; and that message's class, or a log event.

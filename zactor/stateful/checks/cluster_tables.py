@@ -7,11 +7,11 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.plugins import registry
 from zactor.stateful.checks.stored_state import why_renamed
 from zactor.stateful.sql.run_columns import OF_TROUBLE
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Topology
+from zactor.topology.plugins import registry
 
 
 def objections_to_tables(topology: Topology, nodes: Collection[str], listing: bytes) -> dict[str, str]:

@@ -10,13 +10,13 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from zactor.deploys.checks.state_checks import SaveVerdict
+from zactor.deploys.rollout.changes import is_named
 from zactor.errors import Corrupt, Refused, UserError
-from zactor.home.folders import Home, command_name
-from zactor.home.scratch import scratch_folder
-from zactor.launchers.changes import is_named
 from zactor.launchers.state.files import StateJob, StateSurvey
 from zactor.launchers.state.memory import Consent, StateMemory, read_memory
-from zactor.plugins.apart import apart, within
+from zactor.live.home.folders import Home, command_name
+from zactor.live.home.scratch import scratch_folder
 from zactor.stateful.checks.run_folders import environment_of, has_new_code, stored_folders, verdict_in_folders
 from zactor.stateful.durable import homefiles
 from zactor.stateful.durable.entries import ATTRIBUTES, Entries
@@ -26,9 +26,9 @@ from zactor.stateful.durable.kept_values import objection_to_entries
 from zactor.stateful.durable.steps import StepDue, has_unfinished_steps
 from zactor.topology.instances import kinds_in
 from zactor.topology.model import Instance, Topology, node_name
+from zactor.topology.plugins.apart import apart, within
 from zactor.topology.statekinds import state_kind, stored_shards
-from zactor.upgrades.state_checks import SaveVerdict
-from zactor.values import droppable_fields
+from zactor.values.storing import droppable_fields
 
 
 def check_stored_state(

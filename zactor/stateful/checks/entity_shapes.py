@@ -16,9 +16,9 @@ from zactor.message import Message
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, FEED_SHAPES, RNG, Entries
 from zactor.stateful.durable.export import write_copy
 from zactor.stateful.entities import rows
-from zactor.values.changes import Shape, decode_shapes, shape_of
-from zactor.values.classes import class_named, defaults_of
-from zactor.values.codec import decode_any
+from zactor.values.storing.changes import Shape, decode_shapes, shape_of
+from zactor.values.types.classes import class_named, defaults_of
+from zactor.values.wire.codec import decode_any
 
 _ANY_RNG = (0, 0)
 """A placeholder for the seed that every copy needs. An entity stores no seed, since it uses the seed of its shard."""

@@ -1,4 +1,4 @@
-"""Answers the seam `state_checks`. `zactor.upgrades.state_checks` describes the methods.
+"""Answers the seam `state_checks`. `zactor.deploys.checks.state_checks` describes the methods.
 
 `trial.py` and `run_files.py` import the simulator, which most calls of `up` do not need. So they are imported late.
 """
@@ -10,15 +10,15 @@ from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zactor.deploys.checks.state_checks import STATE_CHECKS, ReturnVerdict, SaveVerdict
 from zactor.errors import UserError
-from zactor.home.folders import Home
 from zactor.launchers.state.memory import Consent
-from zactor.plugins.apart import apart
+from zactor.live.home.folders import Home
 from zactor.stateful.checks.entity_folders import check_stored_state, copies_to_try
 from zactor.stateful.checks.run_folders import check_stored_runs
 from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.topology.model import Topology
-from zactor.upgrades.state_checks import STATE_CHECKS, ReturnVerdict, SaveVerdict
+from zactor.topology.plugins.apart import apart
 
 if TYPE_CHECKING:
     from zactor.launchers.state.files import StateSurvey

@@ -8,7 +8,6 @@ import msgspec
 
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import UserError
-from zactor.plugins.apart import apart, within
 from zactor.stateful.checks.run_folders import environment_of
 from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.stateful.checks.waiting_runs import stored_runs, verdict_of
@@ -16,8 +15,9 @@ from zactor.stateful.workflows.history import DONE, ENDED, REFUSED, UNSTARTED, R
 from zactor.stateful.workflows.stored_runs import StoredRun
 from zactor.topology.instances import kinds_in, workflows_in
 from zactor.topology.model import Topology
-from zactor.values.stored import has_objects
-from zactor.values.text import text_of
+from zactor.topology.plugins.apart import apart, within
+from zactor.values.storing.stored import has_objects
+from zactor.values.texts.text import text_of
 
 
 class _Run(msgspec.Struct, tag="run"):

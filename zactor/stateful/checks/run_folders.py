@@ -10,15 +10,15 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from zactor.deploys.rollout.changes import is_named
 from zactor.errors import Corrupt, Refused, UserError
-from zactor.home.folders import Home, command_name
-from zactor.launchers.changes import is_named
 from zactor.launchers.state.custodian import last_run
 from zactor.launchers.state.memory import Consent, StateMemory, StatePlace, place_of, read_memory
-from zactor.plugins.apart import apart, within
+from zactor.live.home.folders import Home, command_name
 from zactor.stateful.checks.runs_verdict import RunsVerdict, refusal_of_losses
 from zactor.topology.instances import kinds_in, workflows_in
 from zactor.topology.model import Instance, Topology, node_name
+from zactor.topology.plugins.apart import apart, within
 from zactor.topology.statekinds import state_kind, stored_shards
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from zactor.home.folders import command_name
+from zactor.live.home.folders import command_name
 
 
 class RunsVerdict(msgspec.Struct, frozen=True):

@@ -14,11 +14,10 @@ from msgspec.structs import replace
 from zactor.actor import Actor
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Refused
-from zactor.home.folders import command_name
 from zactor.kernel.addresses import Sharding
 from zactor.kernel.cell import Cell
 from zactor.kernel.runtime import class_of
-from zactor.plugins import registry
+from zactor.live.home.folders import command_name
 from zactor.sim.virtual import Virtual
 from zactor.stateful.durable.client import copy_of
 from zactor.stateful.durable.entries import ATTRIBUTES, DELETED, RUN_SHAPES, Entries, name_of
@@ -37,9 +36,10 @@ from zactor.stateful.workflows.history import HEADER
 from zactor.stateful.workflows.workflow import Workflow
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
-from zactor.values import droppable_fields
-from zactor.values.codec import decode_any
-from zactor.values.text import one_line
+from zactor.topology.plugins import registry
+from zactor.values.storing import droppable_fields
+from zactor.values.texts.text import one_line
+from zactor.values.wire.codec import decode_any
 
 SAMPLE_COUNT = 1000
 SAMPLE_SIZE_MAX = 128 << 20

@@ -11,7 +11,6 @@ from typing import Any
 from zactor.actor import assemble
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import Failure
-from zactor.plugins.progress import CHECK_S, ProgressLine
 from zactor.sim.virtual import Virtual
 from zactor.stateful.checks.runs_verdict import RunsVerdict
 from zactor.stateful.durable.client import copy_of
@@ -26,7 +25,8 @@ from zactor.stateful.workflows.stored_runs import StoredRun, run_of, runs_in
 from zactor.stateful.workflows.workflow import Workflow
 from zactor.topology.instances import add_instance
 from zactor.topology.model import Instance
-from zactor.values.codec import decode_any
+from zactor.topology.plugins.progress import CHECK_S, ProgressLine
+from zactor.values.wire.codec import decode_any
 
 PROGRESS_COUNT = 1000
 """The fewest runs whose check shows its progress."""

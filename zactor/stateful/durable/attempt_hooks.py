@@ -16,7 +16,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
 from zactor.kernel.runtime import HOOK_NAMES
-from zactor.values.hints import signature_of
+from zactor.values.types.hints import signature_of
 
 
 class AttemptHooks(NamedTuple):

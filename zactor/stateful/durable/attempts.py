@@ -21,12 +21,12 @@ from typing import Any, NamedTuple, TypeVar
 
 from zactor.errors import ActorStopped, AskTimeout, Cancelled, ConnectionLost
 from zactor.message import Message, Ref, detached, is_stream
-from zactor.sim.simulated_thread import simulated_thread
+from zactor.sim.calls.simulated_thread import simulated_thread
 from zactor.stateful.feeds.emitter import Emitter, NoWait, replaced
 from zactor.stateful.feeds.messages import stored_item
 from zactor.units import TimeSpan, to_ns, to_seconds
-from zactor.values.hints import signature_of
-from zactor.values.stored import loads
+from zactor.values.storing.stored import loads
+from zactor.values.types.hints import signature_of
 
 A = TypeVar("A")
 

@@ -27,13 +27,13 @@ from zactor.message import encode
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, DELETED, ROW, Entries
 from zactor.stateful.durable.opening import OpenedState, read_current
 from zactor.table import Row, Table, changed_rows, is_touched, open_values, rows_of, settle, undo
-from zactor.values.classes import field_names, fields_in, is_mutable
-from zactor.values.codec import PLAIN, decode_any, encoded
-from zactor.values.comparing import same
-from zactor.values.copying import copied, is_frozen
-from zactor.values.notes import own_size
-from zactor.values.shapes import is_array
-from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
+from zactor.values.storing.stored import Unkeepable, ValueWriter, dumps, loads, refuse
+from zactor.values.types.classes import field_names, fields_in, is_mutable
+from zactor.values.types.comparing import same
+from zactor.values.types.shapes import is_array
+from zactor.values.wire.codec import PLAIN, decode_any, encoded
+from zactor.values.wire.copying import copied, is_frozen
+from zactor.values.wire.notes import own_size
 
 STATE_SIZE_MAX = 64 << 10
 """The most bytes of all attributes, without the rows of tables. Each change writes all these bytes again."""

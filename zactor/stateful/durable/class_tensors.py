@@ -21,8 +21,8 @@ from typing import Any, NamedTuple
 from zactor.kernel.cell import Cell
 from zactor.stateful.durable.attributes import STATE_SIZE_MAX
 from zactor.stateful.durable.tensor_parts import TensorParts, copy_of, parts_of, size_of, tensor_from
-from zactor.values import tensors
-from zactor.values.comparing import same
+from zactor.values.arrays import tensors
+from zactor.values.types.comparing import same
 
 LENT_SIZE_MAX = 64 << 20
 """The bytes of the largest tensor that is lent. A larger one is shared, since a lent one takes its memory twice."""

@@ -17,7 +17,7 @@ from zactor.stateful.durable.messages import GiveBack, ListAside
 from zactor.stateful.durable.parked import ParkedMessage
 from zactor.stateful.entities.client import shard_addresses
 from zactor.stateful.workflows import cli_runs as workflow_runs
-from zactor.values.text import one_line
+from zactor.values.texts.text import one_line
 
 
 async def give_back(client: TopologyClient, name: str, timeout_s: float, *, drops: bool = False) -> None:

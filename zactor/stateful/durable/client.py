@@ -6,7 +6,7 @@ from zactor.clients.addresses import node_of
 from zactor.clients.topology_client import TopologyClient
 from zactor.errors import UserError
 from zactor.stateful.durable.messages import GetCopy
-from zactor.values.text import one_line
+from zactor.values.texts.text import one_line
 
 
 async def copy_of(client: TopologyClient, node: str, timeout_s: float) -> bytes:

@@ -46,12 +46,12 @@ from zactor.stateful.durable.timers import Timers
 from zactor.stateful.feeds.feed import Feed, has_current_items
 from zactor.stateful.feeds.messages import FeedOwner, ReadFeed, stored_item
 from zactor.stateful.feeds.writing import append_items, fit_feed
+from zactor.telemetry.current import make_current
 from zactor.topics import Topic
-from zactor.tracing.current import make_current
-from zactor.values.changes import with_unseen_fields
-from zactor.values.codec import PLAIN
-from zactor.values.notes import own_size
-from zactor.values.text import readable
+from zactor.values.storing.changes import with_unseen_fields
+from zactor.values.texts.text import readable
+from zactor.values.wire.codec import PLAIN
+from zactor.values.wire.notes import own_size
 
 if TYPE_CHECKING:
     from zactor.stateful.durable.shell import DurableShell

@@ -21,7 +21,7 @@ from zactor.kernel.cell import NOTHING, Cell, Wait
 from zactor.kernel.interface import RuntimeKernel
 from zactor.message import BUILT_IN, Message, Ref
 from zactor.units import format_duration
-from zactor.values.phrases import first_few
+from zactor.values.texts.phrases import first_few
 
 COMMIT_NS = 300_000_000
 """The time after the `stop_timeout` for the record that notes the steps which are left."""

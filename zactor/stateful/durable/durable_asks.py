@@ -20,8 +20,8 @@ from zactor.message import BUILT_IN, Message, Opaque
 from zactor.stateful.durable.entries import Entries, Kept
 from zactor.stateful.durable.kept_conversion import SHAPES_SIGN, Form, KeptType, kept_type, type_of_kept
 from zactor.stateful.durable.stored_errors import classes_of_failure, error_from, stored_error
-from zactor.values.classes import attributes_in, without_imports
-from zactor.values.text import readable
+from zactor.values.texts.text import readable
+from zactor.values.types.classes import attributes_in, without_imports
 
 TEXT_LENGTH_MAX = 10_000
 

@@ -31,9 +31,9 @@ from zactor.stateful.durable.kept_conversion import (
     shapes_id_in,
     type_of_kept,
 )
-from zactor.values.changes import Shapes, decode_shapes, shapes_of
-from zactor.values.codec import PLAIN, check_readable, encoded, packed
-from zactor.values.shapes import byte_fields
+from zactor.values.storing.changes import Shapes, decode_shapes, shapes_of
+from zactor.values.types.shapes import byte_fields
+from zactor.values.wire.codec import PLAIN, check_readable, encoded, packed
 
 CLASS = "c"  # the name of the class, and its version
 ATTRIBUTES = "a"

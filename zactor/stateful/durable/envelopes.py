@@ -6,16 +6,16 @@ from typing import Any
 
 import msgspec
 
-from zactor.debug.envelopes import ENVELOPE_FORMS, EnclosedMessage, EnvelopeForm, ShownField
-from zactor.debug.formatting import short_name, stored_for_people
-from zactor.debug.plain import decoded, decoded_layout
+from zactor.debug.display.envelopes import ENVELOPE_FORMS, EnclosedMessage, EnvelopeForm, ShownField
+from zactor.debug.display.formatting import short_name, stored_for_people
+from zactor.debug.display.plain import decoded, decoded_layout
 from zactor.kernel.envelopes import ENVELOPES
 from zactor.recording.values import LostValue, unkept
 from zactor.stateful.durable.durable_asks import AskAnswered
 from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.durable.steps import StepDue
 from zactor.stateful.durable.stored_errors import error_text
-from zactor.values import codec
+from zactor.values.wire import codec
 
 
 def _first_message(fields: list[Any]) -> EnclosedMessage:

@@ -19,8 +19,8 @@ from zactor.stateful.durable.messages import PutCopy
 from zactor.stateful.durable.opening import rows_by_table
 from zactor.stateful.durable.timers import Timer
 from zactor.system.checksum import crc32c
-from zactor.values.exact import ExactForm
-from zactor.values.stored import keys_for_people, loads
+from zactor.values.input.exact import ExactForm
+from zactor.values.storing.stored import keys_for_people, loads
 from zactor.version import VERSION
 
 FIRST_LINE = b"the state of a durable actor of zactor\n"
@@ -109,7 +109,7 @@ def attributes_of(entries: Entries) -> dict[str, Any]:
 
 
 def exact_attributes_of(entries: Entries) -> Any:
-    """Return the attributes in the form of `zactor.values.exact`."""
+    """Return the attributes in the form of `zactor.values.input.exact`."""
     rows = rows_by_table(entries)
 
     def table(number: int) -> dict[str, Any]:

@@ -1,8 +1,8 @@
 """Reads and writes the homes of durable actors as local files, for commands that move, rename and discard states.
 
 Here a *home* is a folder below `DURABLE` in the state folder, in which one process stores its durable actors. It is
-unrelated to `zactor.home`. A home has journals with the actors' entries, and the file `NODES`, which lists each actor
-with a number, its *generation*. If several homes list an actor, the highest generation has the valid state.
+unrelated to `zactor.live.home`. A home has journals with the actors' entries, and the file `NODES`, which lists each
+actor with a number, its *generation*. If several homes list an actor, the highest generation has the valid state.
 
 An existing home is never changed (`migration.py`). Each change is a new home that belongs to no process. The new home
 lists its actors with a higher generation, and appears by one atomic rename. The actor's process then takes the state

@@ -21,10 +21,10 @@ from zactor.stateful.durable.entries import IDEMPOTENT, Entries, KeptAnswer
 from zactor.stateful.durable.idempotency import LIFETIME_NS, AnswerErased, digest
 from zactor.stateful.durable.kept_conversion import SHAPES_SIGN
 from zactor.stateful.erasing.answers import erased_answer
-from zactor.values.comparing import same
-from zactor.values.exact import exact_json
-from zactor.values.notes import own_size
-from zactor.values.secret import Secret, has_secret, marked
+from zactor.values.input.exact import exact_json
+from zactor.values.secrets.secret import Secret, has_secret, marked
+from zactor.values.types.comparing import same
+from zactor.values.wire.notes import own_size
 
 KEYS_MAX = 100_000
 SIZE_MAX = 64 << 20

@@ -52,7 +52,7 @@ from zactor.stateful.durable.timers import BY_PERMIT_NS, CANCELLED, FULL_NS, Tim
 from zactor.stateful.feeds.writing import feed_of, follow_on
 from zactor.stateful.holds.of_actors import hold_warnings
 from zactor.stateful.limits.process import limit_counts, limit_warnings
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 CHECKPOINT_ENTRIES_MAX = 10_000
 

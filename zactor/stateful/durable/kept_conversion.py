@@ -24,19 +24,19 @@ from zactor.message import Message
 from zactor.stateful.durable.stored_errors import migrated_error, migrated_wire
 from zactor.stored_names import stored_name_of, stored_path_of
 from zactor.system.checksum import crc32c
-from zactor.values.changes import Migration, Shapes, are_current, classes_named_in, shape_of, shapes_of
-from zactor.values.classes import class_named, is_found_by_name, is_shipped, with_subclasses
-from zactor.values.codec import check_readable, encode, encoded, packed
-from zactor.values.sent_changes import OmittedDefaults, classes_in_type, omitted_defaults, read_changed
-from zactor.values.stored import StoredObject, Unkeepable, class_for, dumps, has_objects
-from zactor.values.type_descriptions import describe_type, types_in
-from zactor.values.typed_dicts import DeclaredKeys, key_misfit, keys_in
+from zactor.values.storing.changes import Migration, Shapes, are_current, classes_named_in, shape_of, shapes_of
+from zactor.values.storing.sent_changes import OmittedDefaults, classes_in_type, omitted_defaults, read_changed
+from zactor.values.storing.stored import StoredObject, Unkeepable, class_for, dumps, has_objects
+from zactor.values.storing.typed_dicts import DeclaredKeys, key_misfit, keys_in
+from zactor.values.types.classes import class_named, is_found_by_name, is_shipped, with_subclasses
+from zactor.values.types.type_descriptions import describe_type, types_in
+from zactor.values.wire.codec import check_readable, encode, encoded, packed
 
 SHAPES_SIGN = "~"
 """The sign before the checksum of the shapes, at the end of a kind."""
 
 Form = Literal["message", "answer", "value", "failure"]
-"""The sort of a kept value: a message, an answer, bytes of `zactor.values.stored`, or the failure of an ask."""
+"""The sort of a kept value: a message, an answer, bytes of `zactor.values.storing.stored`, or the failure of an ask."""
 
 
 class ShapesEntry(msgspec.Struct, array_like=True, frozen=True):

@@ -18,8 +18,8 @@ from zactor.errors import Failure, plugin_name
 from zactor.kernel.formats.layouts import MARK
 from zactor.stateful.durable.entries import IDEMPOTENT, LAYOUT, OUTGOING
 from zactor.stateful.durable.kept_conversion import SHAPES_SIGN, converted, has_changed, shapes_id_in
-from zactor.values import droppable_fields
-from zactor.values.phrases import counted
+from zactor.values.storing import droppable_fields
+from zactor.values.texts.phrases import counted
 
 FAILURE = "!"
 """Stands in the place of a mark for the answers that are failures."""

@@ -23,8 +23,6 @@ from zactor.classes.callables import place_of, place_of_class
 from zactor.classes.methods import mark_own_module
 from zactor.classes.reading import DURABLE_CLASSES
 from zactor.declarations import read_description
-from zactor.introspection.bytecode import uses_of
-from zactor.introspection.members import function_in
 from zactor.kernel.cell import Cell
 from zactor.kernel.runtime import DurableRuntime, runtime_of
 from zactor.message import Message, Opaque, Ref, decoder
@@ -61,12 +59,14 @@ from zactor.stateful.holds.messages import ListDue
 from zactor.stateful.limits.messages import PermitsWait, StepDueByPermit
 from zactor.stateful.limits.process import permits_wait
 from zactor.stateful.sql.scans.messages import ScanState
+from zactor.system.introspection.bytecode import uses_of
+from zactor.system.introspection.members import function_in
 from zactor.table import Table
 from zactor.topics import Topic
 from zactor.units import TimeSpan, to_ns
-from zactor.values.classes import is_mutable
-from zactor.values.hints import attribute_hints, written_annotations
-from zactor.values.shapes import arms_of, byte_fields, is_tensor
+from zactor.values.types.classes import is_mutable
+from zactor.values.types.hints import attribute_hints, written_annotations
+from zactor.values.types.shapes import arms_of, byte_fields, is_tensor
 
 mark_own_module(__name__)
 

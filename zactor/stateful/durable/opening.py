@@ -4,7 +4,8 @@ New code may have renamed or removed a field. To fit each row at the first use w
 deploy, and would leave rows of several shapes. To read all rows at each start would be slow.
 
 So the entry `SHAPES` describes the classes that wrote the state. While the code agrees, no row is read. Else every row
-is read once, and rows with a new name are written in the same record as the new shapes. See `zactor.values.changes`.
+is read once, and rows with a new name are written in the same record as the new shapes. See
+`zactor.values.storing.changes`.
 """
 
 from __future__ import annotations
@@ -20,8 +21,16 @@ from zactor.stateful.durable.kept_conversion import converted
 from zactor.stateful.durable.refusals import unreadable_timer_text
 from zactor.stateful.durable.timers import replace_message, timers_in
 from zactor.table import Row, Table, table_by_keys, table_of
-from zactor.values.changes import DroppedField, Migration, Shapes, are_current, check_members, enums_in, shapes_of
-from zactor.values.stored import Unkeepable, ValueWriter, dumps, has_objects, loads, refuse
+from zactor.values.storing.changes import (
+    DroppedField,
+    Migration,
+    Shapes,
+    are_current,
+    check_members,
+    enums_in,
+    shapes_of,
+)
+from zactor.values.storing.stored import Unkeepable, ValueWriter, dumps, has_objects, loads, refuse
 
 
 def rows_by_table(entries: Entries) -> dict[int, list[Row]]:

@@ -18,7 +18,7 @@ import msgspec
 from zactor.kernel.cell import Mail
 from zactor.message import Message
 from zactor.stateful.durable.entries import Kept
-from zactor.values.notes import own_size
+from zactor.values.wire.notes import own_size
 
 MESSAGES_MAX = 10_000
 SIZE_MAX = 64 << 20

@@ -10,8 +10,8 @@ from typing import Any
 
 from zactor.errors import Failure, TooLarge
 from zactor.table import NOTED_SIZE_MAX, ROW_SIZE_MAX
-from zactor.values.notes import own_size
-from zactor.values.stored import Unkeepable, dumps
+from zactor.values.storing.stored import Unkeepable, dumps
+from zactor.values.wire.notes import own_size
 
 VALUE_SIZE_MAX = 900 << 10
 """The most bytes of a result, an answer or a signal. The value is a part of one row, which has at most 1 MiB."""

@@ -13,8 +13,8 @@ import msgspec
 from zactor.clocks.hlc import WALL_MASK
 from zactor.kernel.cell import Cell
 from zactor.stateful.durable.entries import NUMBER, PARKED, Entries, Kept, name_of
-from zactor.values.secret import Secret
-from zactor.values.text import readable
+from zactor.values.secrets.secret import Secret
+from zactor.values.texts.text import readable
 
 SUSPECTS_MAX = 1000
 """Messages of an actor whose strikes are remembered."""

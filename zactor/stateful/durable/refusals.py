@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from zactor.values.stored import missing_class_text
+from zactor.values.storing.stored import missing_class_text
 
 _NEWER = "cannot load a state that newer code has stored"
 

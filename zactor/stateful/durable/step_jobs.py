@@ -19,11 +19,11 @@ from zactor.stateful.durable.stored_errors import error_text
 from zactor.stateful.feeds.emitter import RecordedBatches
 from zactor.stateful.limits.link import StepLimit
 from zactor.units import TimeSpan, to_ns
-from zactor.values.secret import hidden
-from zactor.values.stored import loads
+from zactor.values.secrets.secret import hidden
+from zactor.values.storing.stored import loads
 
 if TYPE_CHECKING:
-    from zactor.tracing.spans import OpenSpan
+    from zactor.telemetry.spans import OpenSpan
 
 PAUSE_NS_MAX = 60_000_000_000
 """Pauses between attempts double up to this time, unless the first pause is longer."""

@@ -14,12 +14,12 @@ from contextvars import Context
 from types import FrameType
 from typing import Any
 
-from zactor.introspection.frames import PRIMITIVE_MODULES, as_coroutine
-from zactor.loop.driven import DrivenLoop
-from zactor.loop.tasks import LoopFuture, LoopTask, LoopTimer
-from zactor.sim.async_steps import STEP_LOOPS, Complete, Plan
-from zactor.sim.escapes import escape, sleeps_s
-from zactor.sim.waiting_steps import in_turns, may_ask
+from zactor.sansio.loop.driven import DrivenLoop
+from zactor.sansio.loop.tasks import LoopFuture, LoopTask, LoopTimer
+from zactor.sim.calls.async_steps import STEP_LOOPS, Complete, Plan
+from zactor.sim.calls.waiting_steps import in_turns, may_ask
+from zactor.sim.guards.escapes import escape, sleeps_s
+from zactor.system.introspection.frames import PRIMITIVE_MODULES, as_coroutine
 from zactor.world import CallCancelled, as_result
 
 

@@ -59,7 +59,7 @@ from zactor.stateful.limits.link import StepLimit
 from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.limits.process import pool_size_of
 from zactor.system.thread_names import step_pool_name
-from zactor.tracing.current import caller_trace
+from zactor.telemetry.current import caller_trace
 from zactor.world import Call, InThread, StepItems, Threads
 
 RUNNING_MAX = 256

@@ -15,8 +15,8 @@ from zactor.errors import Cancelled, Refused
 from zactor.kernel.cell import Cell, Mail
 from zactor.kernel.tracing import place_of, report_failure, wants_failures
 from zactor.stateful.durable.step_jobs import StepJob
-from zactor.tracing.current import make_current
-from zactor.tracing.w3c import FLAGS_AT, is_sampled
+from zactor.telemetry.current import make_current
+from zactor.telemetry.w3c import FLAGS_AT, is_sampled
 
 OPEN_STEPS_MAX = 10_000
 """The most steps whose beginning a runner remembers. The span of a forgotten step begins with its next attempt."""

@@ -26,11 +26,18 @@ from typing import Any, NamedTuple, TypeAlias, cast
 from zactor.errors import Failure, plugin_name
 from zactor.stateful.durable.library_errors import from_library_part, library_part
 from zactor.stored_names import stored_name_of
-from zactor.values.changes import Migration, ShapeMismatch, classes_named_in
-from zactor.values.classes import attributes_in, class_named, field_names, is_found_by_name, is_shipped, without_imports
-from zactor.values.secret import Secret
-from zactor.values.stored import Unkeepable, ValueWriter, dumps, loads, refuse
-from zactor.values.text import readable
+from zactor.values.secrets.secret import Secret
+from zactor.values.storing.changes import Migration, ShapeMismatch, classes_named_in
+from zactor.values.storing.stored import Unkeepable, ValueWriter, dumps, loads, refuse
+from zactor.values.texts.text import readable
+from zactor.values.types.classes import (
+    attributes_in,
+    class_named,
+    field_names,
+    is_found_by_name,
+    is_shipped,
+    without_imports,
+)
 
 TEXT_LENGTH_MAX = 10_000
 """The most characters that are kept of `str(error)`."""
@@ -502,7 +509,8 @@ def migrated_error(content: bytes, migration: Migration) -> bytes:
 
     If a renamed class came back as a base class, a replay would take another `except` branch. So a class with a stored
     shape must still be found by name, or the new code is refused. A class without a shape was not found at the time of
-    storing either, and still becomes the nearest base. The values in an exception follow `zactor.values.changes`.
+    storing either, and still becomes the nearest base. The values in an exception follow
+    `zactor.values.storing.changes`.
     """
     stored = StoredError.read(content)
     module, name = stored.classes[0]

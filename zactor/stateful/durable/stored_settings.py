@@ -6,7 +6,7 @@ import contextlib
 
 from zactor.actor import Actor, describe
 from zactor.stateful.durable.entries import ATTRIBUTES, CLASS, Entries
-from zactor.values.stored import loads
+from zactor.values.storing.stored import loads
 
 
 def stored_settings(actor: Actor, source: Entries, version: int) -> dict[str, object]:

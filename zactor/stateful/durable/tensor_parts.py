@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from typing import Any, TypeAlias
 
-from zactor.values import tensors
-from zactor.values.shapes import is_tensor
+from zactor.values.arrays import tensors
+from zactor.values.types.shapes import is_tensor
 
 TensorParts: TypeAlias = dict[str, Any]
 """The stored form: `layout`, `shape`, `is_coalesced`, and in `tensors` the indices, if any, and then the values."""

@@ -14,8 +14,8 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.errors import Failure, Unhandled
-from zactor.jobs.cron import Cron, corrected_ns, last_time_ns, next_time_ns, with_due
 from zactor.kernel.cell import NOTHING, Cell
 from zactor.kernel.tap import as_recorded
 from zactor.kernel.versions import read_message
@@ -23,7 +23,7 @@ from zactor.message import BUILT_IN, Message, Opaque, no_handler
 from zactor.stateful.durable.entries import NUMBER, TIMER, Entries, Kept, entries_of_kind, name_of
 from zactor.stateful.durable.messages import Due
 from zactor.stateful.limits.messages import StepDueByPermit, read_queued
-from zactor.tracing.current import outgoing
+from zactor.telemetry.current import outgoing
 
 if TYPE_CHECKING:
     from zactor.stateful.limits.gate import StepGate

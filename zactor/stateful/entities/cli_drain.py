@@ -6,12 +6,12 @@ from typing import Annotated
 
 import typer
 
+from zactor.cli.arguments.flags import ONLY, TopologyFlags
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import TimeoutOption, say, seconds
-from zactor.cli.flags import ONLY, TopologyFlags
 from zactor.errors import UserError
 from zactor.message import Message
-from zactor.replication.resizing import MayGo, ResizeVerdict, Welcome
+from zactor.replication.members.resizing import MayGo, ResizeVerdict, Welcome
 from zactor.stateful.entities.copies import DrainProcesses
 
 
@@ -26,7 +26,7 @@ def drain(
 
     `up` does this by itself. The command goes on as long as it makes progress.
     """
-    from zactor.launchers.resizer import Resizer  # slow to import
+    from zactor.deploys.rollout.resizer import Resizer  # slow to import
 
     patience_s = seconds(timeout)
     if is_check and is_undo:

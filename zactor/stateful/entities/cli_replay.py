@@ -26,9 +26,9 @@ from zactor.cli.replaying import (
     say_start,
     show_what_if,
 )
-from zactor.debug.log_fields import LogFieldComparison
+from zactor.debug.replays.log_fields import LogFieldComparison
 from zactor.errors import UserError
-from zactor.live.logs import as_logged
+from zactor.live.output.logs import as_logged
 from zactor.message import format_id
 from zactor.recording.entities import EntityStay, stays_of
 from zactor.recording.file import Recording, read
@@ -39,7 +39,7 @@ from zactor.stateful.entities.whatif import EntityWhatIf, find_input, wire_of
 from zactor.stateful.workflows.run_reports import described
 from zactor.stateful.workflows.stored_runs import run_of
 from zactor.stateful.workflows.workflow import Workflow
-from zactor.values.words import plain
+from zactor.values.input.words import plain
 
 OF_ENTITY = "messages, answers, timers, steps, state and log events"
 

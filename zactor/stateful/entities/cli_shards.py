@@ -11,8 +11,8 @@ import msgspec
 from zactor.cli.client import TopologyClient
 from zactor.cli.node_reports import SHARD_REPORTS, ShardReports, ShardSummary
 from zactor.errors import ActorStopped, ConnectionLost, Failure, UserError
-from zactor.home.folders import command_name
 from zactor.kernel.addresses import parse_address, shard_of, slots_of
+from zactor.live.home.folders import command_name
 from zactor.message import Message
 from zactor.stateful.entities.copies import CopyStatus, DescribeShards, ShardStatus
 from zactor.stateful.entities.messages import CountShard, ShardCounts

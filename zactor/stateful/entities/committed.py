@@ -20,7 +20,7 @@ from zactor.stateful.durable.entries import ATTRIBUTES, Entries
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.runtime import runtime_in
 from zactor.stateful.entities.shard import Shard
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 
 class CommittedEntities:

@@ -7,7 +7,7 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from zactor.message import Message
-from zactor.replication.resizing import ResizeVerdict
+from zactor.replication.members.resizing import ResizeVerdict
 
 __wire__ = "zactor"
 

@@ -21,13 +21,13 @@ import msgspec
 from msgspec.structs import replace
 
 from zactor.errors import Corrupt, UserError
-from zactor.home.folders import Home, make_folder
-from zactor.home.scratch import scratch_folder
 from zactor.kernel.addresses import Sharding, shard_of
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, moment_of
 from zactor.launchers.backup.forms import SHARDED_SAVES, GivenFiles, PurgeLists, ShardedSaves, check_sharding_fits
 from zactor.launchers.state.files import StateSurvey, note_for, states_in
-from zactor.live.cow_snapshot import PIECE_SIZE
+from zactor.live.home.folders import Home, make_folder
+from zactor.live.home.scratch import scratch_folder
+from zactor.live.state.cow_snapshot import PIECE_SIZE
 from zactor.message import encode
 from zactor.stateful.durable import homefiles
 from zactor.stateful.entities.rows import (
@@ -56,7 +56,7 @@ from zactor.storage.atomic import make_folders
 from zactor.storage.statefolder import DURABLE, STATE_NOTE
 from zactor.topology.model import NodeSpec, Topology
 from zactor.topology.statekinds import KEYED, state_kind, stored_shards
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 _HOLDS_ROWS = re.compile(r"/@shards/@\d+/(journal\.\d+|first\.rows)$")
 

@@ -45,9 +45,9 @@ from zactor.stateful.durable.timers import CANCELLED
 from zactor.stateful.entities import rows
 from zactor.stateful.entities.entity import feed_size
 from zactor.stateful.feeds.writing import append_items
-from zactor.values.codec import encoded, packed
-from zactor.values.error_texts import TEXT_LENGTH_MAX, wire_form
-from zactor.values.text import readable
+from zactor.values.secrets.error_texts import TEXT_LENGTH_MAX, wire_form
+from zactor.values.texts.text import readable
+from zactor.values.wire.codec import encoded, packed
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity

@@ -58,7 +58,7 @@ from zactor.stateful.durable.entries import (
 )
 from zactor.stateful.durable.timers import CANCELLED, sort_of
 from zactor.stateful.entities.store import ENTITY, DamagedRows, RowChanges
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 OUTBOX = b"o"
 PURGES = b"p"

@@ -38,7 +38,6 @@ from zactor.kernel.formats.reports import DurableReport, EntityCounts
 from zactor.kernel.queries import inspection
 from zactor.kernel.runtime import class_of
 from zactor.message import Message, Ref, decoder
-from zactor.plugins import registry
 from zactor.stateful.durable.attributes import LargeAttributes
 from zactor.stateful.durable.context import OUTSIDE_OF_A_TRANSACTION, kept_failure
 from zactor.stateful.durable.continuity import ACKNOWLEDGED
@@ -64,7 +63,8 @@ from zactor.stateful.feeds.feed import has_current_items
 from zactor.stateful.holds.of_actors import hold_warnings
 from zactor.stateful.limits.process import limit_counts, limit_warnings
 from zactor.storage.statefolder import PLACEMENT_NAME
-from zactor.values.changes import are_current
+from zactor.topology.plugins import registry
+from zactor.values.storing.changes import are_current
 
 JOURNAL_BYTES = 2 << 20
 """The default size at which a shard's journal is merged. In memory, a journal takes four times as many bytes."""

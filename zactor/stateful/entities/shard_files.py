@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from zactor.seams.seam import Seam
+from zactor.seams import Seam
 from zactor.stateful.durable.entries import ATTRIBUTES
 from zactor.stateful.entities.rows import OWN, Row, rows_of_durable
 from zactor.topology.statekinds import KEYED, stored_shards

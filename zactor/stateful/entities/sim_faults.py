@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any, cast
 
 from zactor.kernel.cell import Cell
-from zactor.sim.damage import SHARD_FAULTS, ShardFaults
 from zactor.sim.disk import Key, Machine
+from zactor.sim.faults.damage import SHARD_FAULTS, ShardFaults
 from zactor.sim.heap import IntegerRng
 from zactor.stateful.entities.store import ShardRuntime
 from zactor.storage.statefolder import PLACEMENT_NAME

@@ -20,8 +20,8 @@ import msgspec
 from sortedcontainers import SortedDict
 
 from zactor.clocks.hlc import WALL_MASK
+from zactor.cron import LOOK_NS, STAMP_NS, corrected_ns
 from zactor.errors import Corrupt, Failure
-from zactor.jobs.cron import LOOK_NS, STAMP_NS, corrected_ns
 from zactor.kernel.cell import Mail
 from zactor.kernel.interface import RuntimeKernel
 from zactor.message import encode
@@ -32,7 +32,7 @@ from zactor.stateful.entities import rows
 from zactor.stateful.entities.store import NotCached
 from zactor.stateful.limits.messages import StepDueByPermit
 from zactor.stateful.limits.process import linked_limits, permits_of
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity

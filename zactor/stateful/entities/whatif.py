@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor
-from zactor.debug.formatting import unwrap
-from zactor.debug.outcome import Differs, ReplayOutcome
-from zactor.debug.shown import text_of
-from zactor.debug.whatif import WhatIfEffect, log_text
+from zactor.debug.display.formatting import unwrap
+from zactor.debug.display.shown import text_of
+from zactor.debug.replays.outcome import Differs, ReplayOutcome
+from zactor.debug.replays.whatif import WhatIfEffect, log_text
 from zactor.errors import UserError
 from zactor.kernel.cell import Cell
 from zactor.kernel.envelopes import ENVELOPES

@@ -31,7 +31,7 @@ from zactor.stateful.erasing.purge_list import ListedPurge, PurgedKeys
 from zactor.stateful.erasing.purged_runs import put_purged_run
 from zactor.stateful.erasing.steps import erased_steps
 from zactor.stateful.workflows.history import ASKERS
-from zactor.values.stored import loads
+from zactor.values.storing.stored import loads
 
 
 class RepeatedPurges:

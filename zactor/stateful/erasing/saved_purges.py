@@ -13,10 +13,10 @@ from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 from zactor.errors import Corrupt, UserError
-from zactor.home.folders import Home
-from zactor.home.scratch import scratch_folder
 from zactor.launchers.backup.forms import PurgeLists
 from zactor.launchers.state.files import StateSurvey
+from zactor.live.home.folders import Home
+from zactor.live.home.scratch import scratch_folder
 from zactor.stateful.checks.run_folders import stored_folders
 from zactor.stateful.durable import homefiles
 from zactor.stateful.durable.entries import outgoing_entries
@@ -24,8 +24,8 @@ from zactor.stateful.entities import rows
 from zactor.stateful.entities.shard_files import ShardedFolders, sharded_folders
 from zactor.stateful.erasing.repeating import RepeatedPurges
 from zactor.topology.model import Topology
-from zactor.values.phrases import counted
-from zactor.values.text import one_line
+from zactor.values.texts.phrases import counted
+from zactor.values.texts.text import one_line
 
 
 def purges_in_save(state: Path, saved: StateSurvey) -> PurgeLists:

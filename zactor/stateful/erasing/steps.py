@@ -22,7 +22,7 @@ from zactor.stateful.durable.step_runner import WATCHDOG_NS_MAX
 from zactor.stateful.durable.steps import StepDue, StepRow, job_of, name_in
 from zactor.stateful.durable.stored_errors import error_text
 from zactor.stateful.entities import rows
-from zactor.values.stored import dumps, loads
+from zactor.values.storing.stored import dumps, loads
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.shard import Shard

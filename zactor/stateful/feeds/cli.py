@@ -9,13 +9,13 @@ from typing import Annotated
 
 import typer
 
+from zactor.cli.arguments.flags import ONLY, TopologyFlags
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import JsonOption, seconds, to_json
-from zactor.cli.flags import ONLY, TopologyFlags
 from zactor.stateful.feeds.client import feed_pages
 from zactor.stateful.feeds.messages import FeedItem
-from zactor.values.text import harmless
-from zactor.values.words import plain
+from zactor.values.input.words import plain
+from zactor.values.texts.text import harmless
 
 
 def follow(

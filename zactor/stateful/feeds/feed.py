@@ -25,9 +25,9 @@ import msgspec
 
 from zactor.stateful.durable.entries import FEED, FEED_SHAPES, Entries, with_shapes
 from zactor.stateful.feeds.messages import FeedItem, FeedPage, Missed, Reset, WrongOffset
-from zactor.values.changes import Migration, are_current, classes_named_in, decode_shapes
-from zactor.values.notes import own_size
-from zactor.values.stored import Unkeepable, dumps_for_readers, has_objects
+from zactor.values.storing.changes import Migration, are_current, classes_named_in, decode_shapes
+from zactor.values.storing.stored import Unkeepable, dumps_for_readers, has_objects
+from zactor.values.wire.notes import own_size
 
 ITEMS = 10_000
 ITEMS_MAX = 100_000
@@ -325,7 +325,7 @@ def has_current_items(entries: Entries) -> bool:
 def fit_items(entries: Entries, *, may_drop: bool) -> int:
     """Write the items again with the present classes. Return the count of dropped items. Raises ValueError.
 
-    The rule is that of attributes (`zactor.values.changes`).
+    The rule is that of attributes (`zactor.values.storing.changes`).
     An `upgrade` cannot replace an item, since readers have it already. So `may_drop` drops the items up to the
     last one that does not fit. The shapes are an entry of their own, beside `SHAPES`.
     """

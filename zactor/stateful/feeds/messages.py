@@ -12,10 +12,10 @@ from zactor.errors import Failure, Refused, Unhandled
 from zactor.kernel.addresses import READ_FEED
 from zactor.message import Message
 from zactor.stateful.durable.outcomes import NotStorable, stored_value
-from zactor.values.codec import decode_any
-from zactor.values.plain import unchanged
-from zactor.values.reading import reader_of
-from zactor.values.stored import dumps_for_readers, loads
+from zactor.values.storing.stored import dumps_for_readers, loads
+from zactor.values.wire.codec import decode_any
+from zactor.values.wire.plain import unchanged
+from zactor.values.wire.reading import reader_of
 
 
 class WrongOffset(Refused):
@@ -80,7 +80,7 @@ class Reset:
 
 
 class FeedItem(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An item as it travels. The `body` of a user's item has the form of `zactor.values.stored`."""
+    """An item as it travels. The `body` of a user's item has the form of `zactor.values.storing.stored`."""
 
     offset: int
     sort: Literal["item", "reset", "missed"]

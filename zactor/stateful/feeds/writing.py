@@ -20,7 +20,7 @@ from zactor.kernel.runtime import class_of
 from zactor.stateful.durable.entries import FEED, FEED_SHAPES
 from zactor.stateful.feeds.feed import HANDLER, RESET, Feed, fit_items
 from zactor.system.checksum import crc32c
-from zactor.values import droppable_fields
+from zactor.values.storing import droppable_fields
 
 if TYPE_CHECKING:
     from zactor.stateful.durable.context import DurableContext

@@ -18,7 +18,7 @@ from types import CodeType
 from typing import Any, Literal, NamedTuple
 
 from zactor.system.checksum import crc32c
-from zactor.values.plain import PLAIN
+from zactor.values.wire.plain import PLAIN
 
 _LOADS_CONSTANT = ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT", "RETURN_CONST")
 _LEAVES_TOP = ("POP_", "JUMP", "STORE", "NOT_TAKEN", "NOP", "EXTENDED_ARG")

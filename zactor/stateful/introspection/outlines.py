@@ -21,17 +21,17 @@ from typing import Any
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.introspection.bytecode import closures_over, loads, names_in, start_of
-from zactor.introspection.members import function_in
 from zactor.kernel.runtime import class_of
 from zactor.stateful.durable.attributes import STATE_SIZE_MAX
 from zactor.stateful.introspection.user_code import is_of_user
 from zactor.stateful.sql.scans.messages import ClassOutline
+from zactor.system.introspection.bytecode import closures_over, loads, names_in, start_of
+from zactor.system.introspection.members import function_in
 from zactor.table import Table
-from zactor.values import tensors
-from zactor.values.comparing import same
-from zactor.values.shapes import cached_by_type
-from zactor.values.stored import Unkeepable, dumps
+from zactor.values.arrays import tensors
+from zactor.values.storing.stored import Unkeepable, dumps
+from zactor.values.types.comparing import same
+from zactor.values.types.shapes import cached_by_type
 
 _JUMPS = frozenset((*dis.hasjrel, *dis.hasjabs))
 _ENDS_OF_A_PATH = ("RETURN_", "RAISE_", "RERAISE", "JUMP_FORWARD", "JUMP_BACKWARD")

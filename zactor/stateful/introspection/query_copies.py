@@ -17,8 +17,8 @@ from collections.abc import Callable
 from types import BuiltinMethodType, CellType, FunctionType, MappingProxyType
 from typing import Any
 
-from zactor.introspection.heap import mapping_behind
 from zactor.stateful.introspection.user_code import is_of_user
+from zactor.system.introspection.heap import mapping_behind
 
 LEVELS_MAX = 6
 """References from a module to a constant, through containers, classes and other constants."""

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from types import CodeType, ModuleType
 from typing import Any
 
-from zactor.introspection.bytecode import start_of
-from zactor.introspection.members import closure_of, function_in
 from zactor.message import Message
-from zactor.values.lazy_imports import imported
+from zactor.system.introspection.bytecode import start_of
+from zactor.system.introspection.members import closure_of, function_in
+from zactor.values.types.lazy_imports import imported
 
 _LIBRARIES = frozenset({"zactor", *sys.stdlib_module_names})
 

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType, ModuleType
 from typing import Any
 
-from zactor.introspection.bytecode import names_in
-from zactor.introspection.members import closure_of, function_in
 from zactor.stateful.introspection.step_functions import WRAPPERS_MAX
-from zactor.values.lazy_imports import imported
+from zactor.system.introspection.bytecode import names_in
+from zactor.system.introspection.members import closure_of, function_in
+from zactor.values.types.lazy_imports import imported
 
 _OWN_FOLDER = __file__.rsplit("/", 3)[0] + "/"
 

@@ -31,7 +31,7 @@ from zactor.stateful.limits.messages import (
     PermitTicket,
 )
 from zactor.stateful.limits.threads import StepThreads, ThreadShare
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
 
 TICKETS_MAX = 1_000
 """The most new tickets in one exchange. The limit needs about 20 ms for so many."""

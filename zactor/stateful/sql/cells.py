@@ -19,10 +19,10 @@ import msgspec
 
 from zactor.stateful.sql.functions import NUMBER
 from zactor.stateful.sql.numbers import INT64, SHORT_INT, SqlValue, short_float
-from zactor.values import arrays
-from zactor.values.secret import BLANK, MARK, hidden, is_secret
-from zactor.values.shapes import Ref
-from zactor.values.text import readable
+from zactor.values.arrays import arrays
+from zactor.values.secrets.secret import BLANK, MARK, hidden, is_secret
+from zactor.values.texts.text import readable
+from zactor.values.types.shapes import Ref
 
 SPELLINGS_MAX = 20_000
 """The most Decimals of a column whose trailing zeros are remembered. Further Decimals get the column's places."""

@@ -34,10 +34,10 @@ from zactor.stateful.sql.supervision import in_thread
 from zactor.storage.atomic import write_output
 from zactor.system.files import SQLITE_NEEDS_A_NAME
 from zactor.system.terminal import takes_escapes
-from zactor.values.phrases import counted
-from zactor.values.terminal_guard import redraw_line
-from zactor.values.text import harmless, one_line
-from zactor.values.words import plain, to_json
+from zactor.values.input.words import plain, to_json
+from zactor.values.texts.phrases import counted
+from zactor.values.texts.terminal_guard import redraw_line
+from zactor.values.texts.text import harmless, one_line
 
 RESULT_SIZE_MAX = 16 << 30
 """The most bytes of a result, which is buffered on disk. An endless recursive query stops here."""

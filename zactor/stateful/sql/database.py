@@ -34,7 +34,7 @@ from zactor.stateful.sql.statement import SqlStatement, behind, token_at
 from zactor.stateful.sql.tables import LoadedTable
 from zactor.stateful.sql.times import TimeFunctions
 from zactor.units import format_size
-from zactor.values.secret import is_secret
+from zactor.values.secrets.secret import is_secret
 
 CACHE_KIB = 16 << 10
 VALUE_SIZE_MAX = 64 << 20

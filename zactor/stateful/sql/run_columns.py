@@ -25,9 +25,9 @@ from zactor.stateful.workflows.history import (
 )
 from zactor.stateful.workflows.queued_steps import limit_in
 from zactor.stateful.workflows.run_status import status_of
-from zactor.values.codec import decode_any
-from zactor.values.secret import BLANK, Secret, texts_of_secrets
-from zactor.values.stored import dumps, loads
+from zactor.values.secrets.secret import BLANK, Secret, texts_of_secrets
+from zactor.values.storing.stored import dumps, loads
+from zactor.values.wire.codec import decode_any
 
 _FROM_THE_HISTORY = ("line", "waits_for", "updated", "message", "result", "error")
 OF_TROUBLE = ("attempt", "last_error", "next_attempt", "is_cancelled")

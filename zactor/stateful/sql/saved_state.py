@@ -24,8 +24,8 @@ from zactor.stateful.sql.scans.pages import PageWriter, page_of_actor
 from zactor.stateful.sql.shard_pages import PAGE_ROWS, PAGE_SIZE, add_entities
 from zactor.storage.statefolder import DURABLE
 from zactor.topology.statekinds import stored_shards
-from zactor.values.changes import Shape, decode_shapes
-from zactor.values.codec import decode_any
+from zactor.values.storing.changes import Shape, decode_shapes
+from zactor.values.wire.codec import decode_any
 
 
 class SavedState:

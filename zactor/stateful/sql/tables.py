@@ -19,7 +19,7 @@ from zactor.stateful.sql.numbers import SqlValue
 from zactor.stateful.sql.scans.messages import ClassOutline, EntityForm, ScannedEntity, ScanPage, ScanState
 from zactor.stateful.sql.statement import SqlStatement, quoted
 from zactor.stateful.sql.unpacking import DeclaredClass, StoredValues
-from zactor.values.codec import decode_any
+from zactor.values.wire.codec import decode_any
 
 TABLE_COLUMNS = ("row_key", "value")
 """The columns of a `Table`, after `key`."""

@@ -2,7 +2,7 @@
 
 After a rename, old entities still have the old field. Read as stored, `paid ->> 'reference'` would be NULL for just
 these entities. So a page has the stored and the present shape of each class, and fields and members follow the rules
-of `zactor.values.changes`. A value that only the user's code could complete is noted as outdated.
+of `zactor.values.storing.changes`. A value that only the user's code could complete is noted as outdated.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zactor.stateful.sql.scans.messages import EntityForm, PresentClass
-from zactor.values.arrays import tensor_for_people
-from zactor.values.changes import Shape, new_names_between
-from zactor.values.codec import decode_any
-from zactor.values.plain import encoded
-from zactor.values.stored import StoredObject, fields_for_people, keys_for_people, loads
-from zactor.values.words import to_json
+from zactor.values.arrays.arrays import tensor_for_people
+from zactor.values.input.words import to_json
+from zactor.values.storing.changes import Shape, new_names_between
+from zactor.values.storing.stored import StoredObject, fields_for_people, keys_for_people, loads
+from zactor.values.wire.codec import decode_any
+from zactor.values.wire.plain import encoded
 
 CLASSES_MAX = 10_000
 """The most sets of fields that are remembered for `PathCheck`. Objects may have attributes beside their fields."""
@@ -52,7 +52,7 @@ class StoredValues:
         self.is_outdated = False
 
     def read(self, stored: Any) -> Any:
-        """Return a value that `decode_any` has returned, without its tags. See `zactor.values.stored`."""
+        """Return a value that `decode_any` has returned, without its tags. See `zactor.values.storing.stored`."""
         if stored.__class__ is not list:  # only a value with a tag is a list
             return stored
         tag, first, *rest = stored

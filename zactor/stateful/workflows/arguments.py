@@ -36,12 +36,12 @@ from zactor.stateful.durable.step_jobs import StepOptions
 from zactor.stateful.introspection.step_functions import LAMBDA
 from zactor.stateful.introspection.user_code import frames_of_run, is_of_user, names_used_by
 from zactor.stateful.limits.link import StepLimit
-from zactor.values.classes import attributes_in, with_attributes
-from zactor.values.codec import PLAIN
-from zactor.values.comparing import is_handle
-from zactor.values.copying import copied, copied_with
-from zactor.values.hints import copy_annotations, signature_of
-from zactor.values.lazy_imports import imported
+from zactor.values.types.classes import attributes_in, with_attributes
+from zactor.values.types.comparing import is_handle
+from zactor.values.types.hints import copy_annotations, signature_of
+from zactor.values.types.lazy_imports import imported
+from zactor.values.wire.codec import PLAIN
+from zactor.values.wire.copying import copied, copied_with
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.workflow import Workflow

@@ -22,10 +22,10 @@ from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.workflows.capacity import ARRIVALS_SIZE_MAX
 from zactor.stateful.workflows.history import stored
 from zactor.table import Table
-from zactor.values.classes import class_named
-from zactor.values.codec import encode
-from zactor.values.notes import own_size
-from zactor.values.reading import DECLARED
+from zactor.values.types.classes import class_named
+from zactor.values.wire.codec import encode
+from zactor.values.wire.notes import own_size
+from zactor.values.wire.reading import DECLARED
 
 _STORED = "$stored"
 """The wire name of an answer in that form. Other answers have none."""

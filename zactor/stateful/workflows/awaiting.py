@@ -16,10 +16,10 @@ from sys import _getframe
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from zactor.errors import Cancelled
-from zactor.introspection.frames import as_coroutine
-from zactor.loop.driven import Unloaded
-from zactor.loop.tasks import DirectWait, LoopTask, Waiter
+from zactor.sansio.loop.driven import Unloaded
+from zactor.sansio.loop.tasks import DirectWait, LoopTask, Waiter
 from zactor.stateful.workflows.history import NO_TIME, STEP, RunCommand
+from zactor.system.introspection.frames import as_coroutine
 
 if TYPE_CHECKING:
     from zactor.message import Message, Ref

@@ -16,7 +16,7 @@ from asyncio import _get_running_loop
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
-from zactor.loop.tasks import LoopTask, TaskCancelled
+from zactor.sansio.loop.tasks import LoopTask, TaskCancelled
 
 _Exit: TypeAlias = Callable[..., Awaitable[Any]]
 

@@ -37,7 +37,7 @@ from zactor.stateful.workflows.messages import GetResult, RunCancelled, RunParke
 from zactor.stateful.workflows.retention import expiry_ns
 from zactor.stateful.workflows.run_state import RunState
 from zactor.table import Table
-from zactor.values.stored import loads
+from zactor.values.storing.stored import loads
 
 ANSWERS_MAX = 1_000
 """Workflows that one handler answers at the end of a run."""

@@ -48,10 +48,10 @@ from zactor.stateful.workflows.result_types import ResultType, answer_type_of, p
 from zactor.stateful.workflows.surroundings import RunSurroundings
 from zactor.stored_names import stored_name, stored_path_of
 from zactor.system.checksum import crc32c
-from zactor.values.fingerprints import digest_of_argument, has_digest
-from zactor.values.plain import PLAIN, encode
-from zactor.values.renames import aliases_of
-from zactor.values.secret import MARK
+from zactor.values.secrets.secret import MARK
+from zactor.values.storing.fingerprints import digest_of_argument, has_digest
+from zactor.values.storing.renames import aliases_of
+from zactor.values.wire.plain import PLAIN, encode
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.workflow import Workflow

@@ -16,10 +16,10 @@ from zactor.stateful.workflows.retention import RetentionLoss
 from zactor.stateful.workflows.run_state import DIFFERS
 from zactor.stateful.workflows.stored_runs import StoredRun
 from zactor.stateful.workflows.value_migration import RunTables, migrated
-from zactor.values import droppable_fields
-from zactor.values.changes import are_current, decode_shapes
-from zactor.values.phrases import counted
-from zactor.values.stored import loads
+from zactor.values.storing import droppable_fields
+from zactor.values.storing.changes import are_current, decode_shapes
+from zactor.values.storing.stored import loads
+from zactor.values.texts.phrases import counted
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.workflow import Workflow

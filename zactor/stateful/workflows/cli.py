@@ -10,6 +10,8 @@ from typing import Annotated
 
 import typer
 
+from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.arguments.message_args import ExactOption
 from zactor.cli.asking import NodeAsker
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.commands.ask import BodyOption, FieldsArgument, show_answers
@@ -31,8 +33,6 @@ from zactor.cli.common import (
     seconds,
     write_file,
 )
-from zactor.cli.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.message_args import ExactOption
 from zactor.clients.run_calls import NO_END_S
 from zactor.errors import Refused, UserError
 from zactor.stateful.checks.runs_verdict import RunsVerdict
@@ -47,8 +47,8 @@ from zactor.stateful.workflows.history import PARKED, REFUSED, RUNNING
 from zactor.stateful.workflows.messages import GetResult, ResumeRun, RetryFoundRun, RetryRun, RunStatus
 from zactor.stateful.workflows.run_filter import RunSelection, selection_of
 from zactor.topology.instances import workflows_in
-from zactor.values.phrases import counted
-from zactor.values.text import did_you_mean, harmless, one_line
+from zactor.values.texts.phrases import counted
+from zactor.values.texts.text import did_you_mean, harmless, one_line
 
 app = Commands(no_args_is_help=True)
 

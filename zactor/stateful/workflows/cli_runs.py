@@ -15,8 +15,8 @@ import typer
 
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import print_json, print_table, say
-from zactor.debug.runlog import moment
 from zactor.errors import Refused, UserError
+from zactor.logs.reading.runlog import moment
 from zactor.stateful.checks.waiting_runs import is_workflow as is_workflow
 from zactor.stateful.checks.waiting_runs import stored_runs
 from zactor.stateful.durable.messages import ListAside
@@ -25,7 +25,7 @@ from zactor.stateful.workflows.history import PARKED, RUNNING
 from zactor.stateful.workflows.messages import ResumeRun, RunStatus
 from zactor.stateful.workflows.run_filter import STATUSES as STATUSES
 from zactor.stateful.workflows.run_filter import RunSelection, find_runs, say_cut_errors
-from zactor.values.text import one_line
+from zactor.values.texts.text import one_line
 
 SHOWN_LENGTH_MAX = 1000
 """The most characters of an error in the line of a run."""

@@ -7,7 +7,7 @@ parked run. The user's code never gets the error.
 from __future__ import annotations
 
 from zactor.stateful.workflows.python_marks import THIS_VERSION
-from zactor.values import droppable_fields
+from zactor.values.storing import droppable_fields
 
 
 class RunDiffers(Exception):

@@ -18,9 +18,9 @@ from threading import get_ident
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from zactor.kernel import events
-from zactor.loop.driven import EXITS_MAX
-from zactor.loop.tasks import LoopCallback, LoopTask
 from zactor.message import Message, Ref
+from zactor.sansio.loop.driven import EXITS_MAX
+from zactor.sansio.loop.tasks import LoopCallback, LoopTask
 from zactor.stateful.durable.stored_errors import error_from
 from zactor.stateful.feeds.messages import stored_item
 from zactor.stateful.introspection.user_code import is_cleaning_up, place_of
@@ -57,11 +57,11 @@ from zactor.stateful.workflows.python_marks import THIS_VERSION
 from zactor.stateful.workflows.rename_advice import advice_on_renames
 from zactor.stateful.workflows.result_types import misfit_of
 from zactor.stateful.workflows.run_loop import RunLoop, TurnInterrupted
+from zactor.telemetry.current import entered
+from zactor.telemetry.replayed import ReplayedCode, replayed_code
 from zactor.topics import Topic
-from zactor.tracing.current import entered
-from zactor.tracing.replayed import ReplayedCode, replayed_code
-from zactor.values.notes import own_size
-from zactor.values.stored import dumps, loads
+from zactor.values.storing.stored import dumps, loads
+from zactor.values.wire.notes import own_size
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.workflow import Workflow

@@ -8,7 +8,7 @@ from zactor.stateful.durable.step_jobs import StepEnded
 from zactor.stateful.durable.stored_errors import error_text
 from zactor.stateful.workflows.awaiting import CommandPromise
 from zactor.stateful.workflows.history import RETRYING, ForcedAttempts, RunTurn
-from zactor.values.secret import BLANK, Secret
+from zactor.values.secrets.secret import BLANK, Secret
 
 ERROR_LENGTH_MAX = 300
 """Characters of the error in the row of a failed attempt. `FAILING` keeps the whole of the last one."""

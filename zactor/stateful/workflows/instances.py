@@ -13,7 +13,7 @@ from zactor.kernel.runtime import class_of
 from zactor.stateful.workflows.calls import TO_RUN, ExecutionPlan
 from zactor.stateful.workflows.execution import Execution
 from zactor.table import Table
-from zactor.values.copying import copied
+from zactor.values.wire.copying import copied
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.workflow import Workflow

@@ -6,9 +6,9 @@ import sys
 from collections.abc import Iterable
 from typing import Any
 
-from zactor.introspection.frames import waiting_frames
-from zactor.loop.tasks import LoopTask
+from zactor.sansio.loop.tasks import LoopTask
 from zactor.stateful.introspection.user_code import frames_of_run
+from zactor.system.introspection.frames import waiting_frames
 
 
 def plain_agent_hint(tasks: Iterable[LoopTask]) -> str:

@@ -44,7 +44,7 @@ from zactor.stateful.workflows.replays import replayed
 from zactor.stateful.workflows.run_values import has_current_shapes
 from zactor.stateful.workflows.run_view import ViewMaker
 from zactor.stateful.workflows.value_migration import readable_history
-from zactor.values.copying import copied
+from zactor.values.wire.copying import copied
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity

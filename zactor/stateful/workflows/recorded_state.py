@@ -15,8 +15,8 @@ import msgspec
 
 from zactor.stateful.entities.recorded import without_line_numbers
 from zactor.stateful.workflows.history import CAUSE, HEADER, PARKED, WRITER_MARK, read_header, read_turn
-from zactor.values.codec import decode_any
-from zactor.values.stored import loads
+from zactor.values.storing.stored import loads
+from zactor.values.wire.codec import decode_any
 
 ChangedEntry: TypeAlias = bytes | tuple[bytes, bytes] | None
 """The encoded attributes, the encoded key and value of a table's row, or None for a row that was removed."""

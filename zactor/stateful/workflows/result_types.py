@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 
 from zactor.message import Message
 from zactor.system.checksum import crc32c
-from zactor.values.hints import known_type, written_annotations
-from zactor.values.shapes import bare, type_text
-from zactor.values.typed_dicts import key_misfit, keys_in, may_fit
+from zactor.values.storing.typed_dicts import key_misfit, keys_in, may_fit
+from zactor.values.types.hints import known_type, written_annotations
+from zactor.values.types.shapes import bare, type_text
 
 
 class ResultType(NamedTuple):

@@ -9,8 +9,8 @@ from zactor.clocks.hlc import WALL_MASK
 from zactor.stateful.sql.scans.pages import split_attributes
 from zactor.stateful.workflows.history import ENDED, HEADER, HISTORY, SIGNALS, UNSTARTED, RunHeader, read_header
 from zactor.units import format_duration
-from zactor.values.codec import decode_any
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
+from zactor.values.wire.codec import decode_any
 
 RETAINED = (UNSTARTED, *ENDED)
 """The states in which only the `retention` keeps a run: it has ended, or has only signals."""

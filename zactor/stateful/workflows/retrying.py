@@ -20,7 +20,7 @@ import msgspec
 
 from zactor.errors import ActorFailed, Refused, Unhandled
 from zactor.kernel import events
-from zactor.loop.tasks import error_of
+from zactor.sansio.loop.tasks import error_of
 from zactor.stateful.durable.stored_errors import error_from
 from zactor.stateful.workflows.arrivals import AnswerArrival, AskAgainArrival, Backlog, RunArrival, StepArrival
 from zactor.stateful.workflows.awaiting import CommandPromise

@@ -10,9 +10,9 @@ from zactor.message import Message
 from zactor.stateful.workflows.execution import Execution
 from zactor.stateful.workflows.history import ENDED, RAISED, RETURNED, STEP, RunHeader, RunTurn
 from zactor.stateful.workflows.run_state import ERROR_LENGTH_MAX
-from zactor.values.error_texts import shown_error
-from zactor.values.secret import Secret
-from zactor.values.text import readable
+from zactor.values.secrets.error_texts import shown_error
+from zactor.values.secrets.secret import Secret
+from zactor.values.texts.text import readable
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity

@@ -19,10 +19,9 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar
 
 from zactor.errors import Cancelled
-from zactor.introspection.frames import PRIMITIVE_MODULES, asyncio_function, waiting_frames
-from zactor.loop.driven import CALLBACKS_MAX, DrivenLoop
-from zactor.loop.set_order import NumberedGathering, has_fixed_order
-from zactor.loop.tasks import LoopCallback, LoopTask, LoopTimer, TaskCancelled, error_of, has_unread_error
+from zactor.sansio.loop.driven import CALLBACKS_MAX, DrivenLoop
+from zactor.sansio.loop.set_order import NumberedGathering, has_fixed_order
+from zactor.sansio.loop.tasks import LoopCallback, LoopTask, LoopTimer, TaskCancelled, error_of, has_unread_error
 from zactor.stateful.durable.step_jobs import span_ns
 from zactor.stateful.introspection.user_code import first_place, global_name_of, place_of, place_of_caller
 from zactor.stateful.workflows.awaiting import CommandPromise
@@ -30,6 +29,7 @@ from zactor.stateful.workflows.backports import install_backports
 from zactor.stateful.workflows.ending import ContinueAsNew
 from zactor.stateful.workflows.history import ASK, SLEEP, STEP, TIMEOUT, RunCommand
 from zactor.stateful.workflows.plain_agents import plain_agent_hint
+from zactor.system.introspection.frames import PRIMITIVE_MODULES, asyncio_function, waiting_frames
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.execution import Execution

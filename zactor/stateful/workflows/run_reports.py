@@ -25,7 +25,7 @@ from zactor.stateful.workflows.history import (
 )
 from zactor.stateful.workflows.stored_runs import HistoryItem, StoredRun, items_of
 from zactor.units import format_duration
-from zactor.values.stored import loads
+from zactor.values.storing.stored import loads
 
 WHOLE_MAX = 20
 """The most entries of a history that is shown whole."""

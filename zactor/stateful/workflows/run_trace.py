@@ -11,7 +11,7 @@ from zactor.kernel.tracing import place_of, report_failure, start_span, wants_fa
 from zactor.stateful.durable.entries import RUN_TRACE
 from zactor.stateful.workflows.execution import Execution
 from zactor.stateful.workflows.history import RunHeader, stored
-from zactor.tracing.w3c import FLAGS_AT, is_sampled
+from zactor.telemetry.w3c import FLAGS_AT, is_sampled
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity

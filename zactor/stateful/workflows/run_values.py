@@ -1,9 +1,10 @@
 """The shapes of the values in a run: messages, results, exceptions and signals, which are bytes in the run's tables.
 
 Rename a field while a run waits, and a plain replay would read the field's default without a word. So a run's values
-follow the rule of attributes (`zactor.values.changes`). The entry `RUN_SHAPES` says how the classes were, and runs
-with the same classes share that entry. While the code has the stored shapes, no value is looked at. Else all values are
-written again, in the same record as the new shapes. Invariant: a run never has values of two shapes of one class.
+follow the rule of attributes (`zactor.values.storing.changes`). The entry `RUN_SHAPES` says how the classes were, and
+runs with the same classes share that entry. While the code has the stored shapes, no value is looked at. Else all
+values are written again, in the same record as the new shapes. Invariant: a run never has values of two shapes of one
+class.
 
 `value_migration.py` writes the values again, and `RunValues` stores the result in the handlers of a run.
 """
@@ -37,8 +38,8 @@ from zactor.stateful.workflows.history import (
     stored,
 )
 from zactor.stateful.workflows.value_migration import RunTables, decoded_shapes, migrated
-from zactor.values.changes import are_current, classes_named_in
-from zactor.values.stored import TAG, has_objects
+from zactor.values.storing.changes import are_current, classes_named_in
+from zactor.values.storing.stored import TAG, has_objects
 
 if TYPE_CHECKING:
     from zactor.stateful.entities.entity import Entity

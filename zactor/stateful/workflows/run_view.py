@@ -20,18 +20,18 @@ from typing import Any, NoReturn
 import msgspec
 
 from zactor.actor import describe
-from zactor.introspection.frames import PRIMITIVE_MODULES
-from zactor.loop.tasks import error_of
+from zactor.sansio.loop.tasks import error_of
 from zactor.stateful.introspection.query_copies import constants_of, copy_function, copy_holder
 from zactor.stateful.introspection.user_code import is_of_user
 from zactor.stateful.workflows.arguments import holds_values, is_plain_class
 from zactor.stateful.workflows.execution import Execution
+from zactor.system.introspection.frames import PRIMITIVE_MODULES
 from zactor.table import Table
-from zactor.values.classes import attributes_in, base_value, can_be_derived, derived, field_names, with_attributes
-from zactor.values.codec import PLAIN
-from zactor.values.comparing import is_handle
-from zactor.values.copying import copied_with
-from zactor.values.shapes import Ref, is_model, is_row
+from zactor.values.types.classes import attributes_in, base_value, can_be_derived, derived, field_names, with_attributes
+from zactor.values.types.comparing import is_handle
+from zactor.values.types.shapes import Ref, is_model, is_row
+from zactor.values.wire.codec import PLAIN
+from zactor.values.wire.copying import copied_with
 
 _CONTAINERS = frozenset((list, set, deque, dict, OrderedDict, Counter, defaultdict))
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from zactor.actor import Actor, describe
+from zactor.cron import Cron, check_due_field, with_due
 from zactor.errors import Failure
-from zactor.jobs.cron import Cron, check_due_field, with_due
 from zactor.message import Message, decoder
 from zactor.stateful.durable.durable_asks import wrapped
 from zactor.stateful.durable.outcomes import stored_value
-from zactor.values.codec import read
-from zactor.values.hints import written_annotations
+from zactor.values.types.hints import written_annotations
+from zactor.values.wire.codec import read
 
 NAME_SIZE_MAX = 100
 """The most bytes in the name of a schedule, which begins the keys of its runs."""

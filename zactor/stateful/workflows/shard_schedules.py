@@ -14,7 +14,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from zactor.jobs.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, local_time, next_time_ns, with_due
+from zactor.cron import LOOK_NS, STAMP_NS, Cron, corrected_ns, last_time_ns, local_time, next_time_ns, with_due
 from zactor.kernel.addresses import channel_of, slot_of
 from zactor.kernel.cell import NOTHING
 from zactor.kernel.formats.reports import ScheduleReport

@@ -39,8 +39,8 @@ from zactor.stateful.workflows.history import (
 from zactor.stateful.workflows.messages import RunStatus
 from zactor.stateful.workflows.queued_steps import limit_in
 from zactor.stateful.workflows.run_status import status_of
-from zactor.values.codec import decode_any
-from zactor.values.stored import loads
+from zactor.values.storing.stored import loads
+from zactor.values.wire.codec import decode_any
 
 
 class StoredRun(msgspec.Struct):

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any
 from zactor.actor import describe
 from zactor.stateful.introspection.step_functions import RealCall
 from zactor.stateful.introspection.user_code import frames_of_run
-from zactor.values.hints import attribute_hints
-from zactor.values.lazy_imports import imported
-from zactor.values.secret import holds_secret, texts_of_secrets
-from zactor.values.stored import dumps
+from zactor.values.secrets.secret import holds_secret, texts_of_secrets
+from zactor.values.storing.stored import dumps
+from zactor.values.types.hints import attribute_hints
+from zactor.values.types.lazy_imports import imported
 
 if TYPE_CHECKING:
     from zactor.stateful.workflows.workflow import Workflow

@@ -49,7 +49,7 @@ from zactor.stateful.workflows.history import (
 )
 from zactor.stateful.workflows.messages import RunMessages, StepCancelled
 from zactor.table import NOTED_SIZE_MAX, ROW_SIZE_MAX
-from zactor.values.notes import own_size
+from zactor.values.wire.notes import own_size
 
 _NONE = stored_value(None, "")
 

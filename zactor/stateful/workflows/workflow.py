@@ -17,7 +17,6 @@ from zactor.actor import SYNC, Actor, Handler
 from zactor.classes.callables import place_of_class
 from zactor.classes.methods import mark_own_module
 from zactor.context import BoundLog
-from zactor.introspection.discarded import warn_if_discarded
 from zactor.message import Message, Opaque, Ref, Sendable, check_sendable, decoder, detached, is_stream
 from zactor.stateful.durable.outcomes import stored_value
 from zactor.stateful.durable.step_jobs import span_ns, step_name, step_options
@@ -42,6 +41,7 @@ from zactor.stateful.workflows.retention import has_late_alarm
 from zactor.stateful.workflows.schedules import check_schedules
 from zactor.stateful.workflows.shard_schedules import ShardSchedules
 from zactor.stateful.workflows.stored_runs import next_move
+from zactor.system.introspection.discarded import warn_if_discarded
 from zactor.topics import Topic
 from zactor.units import Duration, TimeSpan
 

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, KeysView
 from types import CodeType
 from typing import Any, NamedTuple
 
-from zactor.introspection.members import function_in
+from zactor.system.introspection.members import function_in
 
 _PLAIN_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 _ATTRIBUTE_LOADS = (*_PLAIN_LOADS, "LOAD_SUPER_ATTR")

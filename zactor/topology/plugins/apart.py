@@ -25,15 +25,16 @@ from typing import Any, NoReturn, TypeVar, get_type_hints
 
 import msgspec
 
+from zactor.deploys.code import kept_code
 from zactor.errors import Refused, UserError, ZactorError
-from zactor.plugins import import_path, kept_code, progress
-from zactor.plugins.import_path import ImportPath
 from zactor.system.files import open_handles
 from zactor.system.processes import ChildProcess
 from zactor.system.sockets import leave_the_network
 from zactor.system.support import CAN_FORK, IS_LINUX
-from zactor.values.text import readable
-from zactor.values.words import encode
+from zactor.topology.plugins import import_path, progress
+from zactor.topology.plugins.import_path import ImportPath
+from zactor.values.input.words import encode
+from zactor.values.texts.text import readable
 
 T = TypeVar("T")
 
@@ -53,7 +54,7 @@ _NO_PORT = re.compile("address already in use|failed to bind", re.IGNORECASE)
 _SPAWNED = """
 import pickle, sys
 sys.path[:] = pickle.load(sys.stdin.buffer)
-from zactor.plugins.apart import _work
+from zactor.topology.plugins.apart import _work
 _work(*pickle.load(sys.stdin.buffer), is_offline=False)
 """
 """The program of a throwaway process that is no fork."""
@@ -102,7 +103,7 @@ def apart(function: Callable[..., T], *arguments: Any) -> T:
 def _with_code(code: kept_code.KeptCode | None, function: Callable[..., T], *arguments: Any) -> T:
     """Call a function that imports from the kept code which the command is viewing, if there is any."""
     if code is not None:
-        from zactor.plugins import kept_imports
+        from zactor.deploys.code import kept_imports
 
         kept_imports.use(code)
     return function(*arguments)

@@ -18,9 +18,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from zactor.plugins import import_path, kept_code, main_file, registry
-from zactor.plugins.import_scan import imports_in
-from zactor.plugins.module_names import folders_for, module_names
+from zactor.deploys.code import kept_code
+from zactor.topology.plugins import import_path, main_file, registry
+from zactor.topology.plugins.import_scan import imports_in
+from zactor.topology.plugins.module_names import folders_for, module_names
 
 Folders = tuple[Path, ...]
 

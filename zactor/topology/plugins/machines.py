@@ -15,23 +15,24 @@ from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Any
 
+from zactor.deploys.code import kept_code, loaded_code
 from zactor.errors import UserError
-from zactor.machines.adapter import MachineAdapter
-from zactor.machines.definitions import definition_of
-from zactor.machines.machine import is_machine
-from zactor.plugins import kept_code, loaded_code, registry
-from zactor.plugins.import_scan import imports_in
-from zactor.plugins.settings import convert_settings, typed_settings
-from zactor.replication.fingerprints import MachineCode
-from zactor.replication.machine_guard import async_methods
+from zactor.replication.guards.fingerprints import MachineCode
+from zactor.replication.guards.machine_guard import async_methods
+from zactor.replication.machines.adapter import MachineAdapter
+from zactor.replication.machines.definitions import definition_of
+from zactor.replication.machines.machine import is_machine
 from zactor.replication.statemachine import StateMachine
-from zactor.values.text import join
+from zactor.topology.plugins import registry
+from zactor.topology.plugins.import_scan import imports_in
+from zactor.topology.plugins.settings import convert_settings, typed_settings
+from zactor.values.texts.text import join
 from zactor.version import VERSION
 
 FILES_MAX = 500
 """The most files of one machine whose imports are followed."""
 
-_OWN_FOLDERS = tuple(f"{Path(__file__).parents[2] / package}{os.sep}" for package in ("zactor", "nodes"))
+_OWN_FOLDERS = tuple(f"{Path(__file__).parents[3] / package}{os.sep}" for package in ("zactor", "nodes"))
 
 
 def machine_in(kind: type, settings: Mapping[str, object]) -> object | None:

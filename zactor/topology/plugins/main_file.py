@@ -3,7 +3,7 @@
 Python calls the script `counter.py` by the name `__main__`, and each process of a topology imports the same file as
 `counter`. Wire names, stored values and the keys of steps contain that name. So when a topology names the script's
 file, the script is not imported a second time: its module is registered as `counter`, and its classes and functions are
-renamed. The script's `__name__` stays. `zactor.values.main_names` finds what was stored under the old names.
+renamed. The script's `__name__` stays. `zactor.values.storing.main_names` finds what was stored under the old names.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import Any
 from zactor.actor import Actor
 from zactor.errors import Failure, UserError, plugin_name
 from zactor.message import UNSIGNED, Message
-from zactor.values.main_names import MAIN, candidates
+from zactor.values.storing.main_names import MAIN, candidates
 
 _GUARD = 'put the call under `if __name__ == "__main__":`'
 

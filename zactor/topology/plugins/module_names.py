@@ -10,8 +10,9 @@ import os
 import re
 from pathlib import Path
 
-from zactor.plugins import kept_code, shipped
-from zactor.plugins.import_scan import Import, imports_in
+from zactor.deploys.code import kept_code
+from zactor.topology.plugins import shipped
+from zactor.topology.plugins.import_scan import Import, imports_in
 
 _MAY_IMPORT_RELATIVELY = re.compile(rb"from[\s\\]*\.")
 

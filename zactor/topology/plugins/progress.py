@@ -8,8 +8,8 @@ import sys
 import time
 
 from zactor.system.terminal import is_dumb
-from zactor.values.terminal_guard import unguarded
-from zactor.values.text import one_line
+from zactor.values.texts.terminal_guard import unguarded
+from zactor.values.texts.text import one_line
 
 TERMINAL_S = 0.1
 LOG_S = 5.0

@@ -32,15 +32,16 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeAlias, TypeVar, cast
 
 from zactor.actor import Actor, describe
+from zactor.deploys.code import kept_code
+from zactor.deploys.code.loaded_code import note_code, note_modules, note_package
 from zactor.errors import UserError, is_own_module, other_plugin_name
-from zactor.plugins import import_path, kept_code, main_file, shipped, unimported
-from zactor.plugins.apart import before_import, import_failed
-from zactor.plugins.loaded_code import note_code, note_modules, note_package
-from zactor.plugins.module_names import folders_for, module_names, needs_package
 from zactor.replication.statemachine import StateMachine
+from zactor.topology.plugins import import_path, main_file, shipped, unimported
+from zactor.topology.plugins.apart import before_import, import_failed
+from zactor.topology.plugins.module_names import folders_for, module_names, needs_package
 from zactor.units import Unit
-from zactor.values.main_names import MAIN, present_module, script_named
-from zactor.values.text import did_you_mean as did_you_mean
+from zactor.values.storing.main_names import MAIN, present_module, script_named
+from zactor.values.texts.text import did_you_mean as did_you_mean
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
@@ -67,7 +68,7 @@ _bases: dict[Path, None] = {}
 _added: set[str] = set()
 """The folders of users' files that were added to `sys.path`."""
 
-_OWN_FOLDER = str(Path(__file__).parents[1]) + os.sep
+_OWN_FOLDER = str(Path(__file__).parents[2]) + os.sep
 _MODULE_NAME = re.compile(r"[\w-]+")
 
 _LIBRARY_FOLDER = str(Path(importlib.__file__).parent) + os.sep

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from importlib.machinery import FileFinder
 
-from zactor.plugins import kept_code
+from zactor.deploys.code import kept_code
 
 MISSED_MAX = 1_000
 """Most failed imports that are recorded. The bound is needed since a handler may try a name from each message."""

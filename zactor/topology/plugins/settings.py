@@ -8,9 +8,9 @@ import msgspec
 
 from zactor.actor import Actor, describe
 from zactor.errors import UserError
-from zactor.values.given_fields import declared_keys, ignored_keys
-from zactor.values.text import did_you_mean, join, word
-from zactor.values.words import WrongValueError, form_of, typed
+from zactor.values.input.words import WrongValueError, form_of, typed
+from zactor.values.texts.text import did_you_mean, join, word
+from zactor.values.types.given_fields import declared_keys, ignored_keys
 
 
 class SettingProblem(NamedTuple):

@@ -14,7 +14,7 @@ from types import ModuleType
 from typing import Any
 
 NAME = "nodes"
-FOLDER = os.path.join(os.path.dirname(os.path.dirname(os.path.dirname(__file__))), NAME)
+FOLDER = os.path.join(__file__.rsplit(os.sep, 4)[0], NAME)
 
 _merged: set[str] = set()
 """The files of other `nodes` whose code has run."""

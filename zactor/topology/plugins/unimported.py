@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 
-from zactor.plugins import shipped
-from zactor.seams import shipped as seam_plugins
+from zactor import seams
+from zactor.topology.plugins import shipped
 
 COMMANDS_GROUP = "zactor.commands"
 
@@ -25,7 +25,7 @@ COMMANDS_GROUP = "zactor.commands"
 def platform_commands() -> dict[str, str]:
     """Return the commands of the platform, such as those for workflows: each name with its `module:attribute`."""
     found: dict[str, str] = {}
-    for plugin in seam_plugins.PLUGINS:
+    for plugin in seams.PLUGINS:
         with contextlib.suppress(ImportError):  # the core runs without the plugin
             found |= _literal_commands(_source_of(plugin).decode()) or {}
     return found

@@ -16,8 +16,8 @@ import msgspec
 
 from zactor.system.buffer_pool import BUFFERS
 from zactor.system.memory import HUGE_BYTES_MIN
-from zactor.values import tensors
-from zactor.values.shapes import is_tensor
+from zactor.values.arrays import tensors
+from zactor.values.types.shapes import is_tensor
 
 ALIGNMENT = 16
 """Each array of a piece begins at a multiple of this, which suits every dtype."""

@@ -16,14 +16,14 @@ from collections.abc import Callable
 from typing import Any
 
 from zactor.system.memory import writeable_view
-from zactor.values import tensors
-from zactor.values.array_pieces import ArrayPiece, StandInBytes, bytes_of, own_copy
-from zactor.values.nested_arrays import OFFSET, current_piece, offset_for
-from zactor.values.plain import Unkeepable, way_for
-from zactor.values.shapes import class_of, is_tensor_type
-from zactor.values.shapes import is_array as is_array
-from zactor.values.shapes import is_array_type as is_array_type
-from zactor.values.shapes import is_tensor as is_tensor
+from zactor.values.arrays import tensors
+from zactor.values.arrays.array_pieces import ArrayPiece, StandInBytes, bytes_of, own_copy
+from zactor.values.arrays.nested_arrays import OFFSET, current_piece, offset_for
+from zactor.values.types.shapes import class_of, is_tensor_type
+from zactor.values.types.shapes import is_array as is_array
+from zactor.values.types.shapes import is_array_type as is_array_type
+from zactor.values.types.shapes import is_tensor as is_tensor
+from zactor.values.wire.plain import Unkeepable, way_for
 
 _NUMBERS = {"b": "b", "i": "biu", "u": "biu", "f": "biuf", "c": "biufc"}
 """For each declared `dtype.kind`, the kinds that input from outside may have: a float may be written as an integer."""

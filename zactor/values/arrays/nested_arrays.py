@@ -17,8 +17,8 @@ from typing import Any
 import msgspec
 from msgspec.msgpack import Ext
 
-from zactor.values.array_pieces import ArrayPiece
-from zactor.values.plain import encode, encoded
+from zactor.values.arrays.array_pieces import ArrayPiece
+from zactor.values.wire.plain import encode, encoded
 
 OFFSET = "$offset"
 

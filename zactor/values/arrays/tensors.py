@@ -13,8 +13,8 @@ import sys
 from typing import Any
 
 from zactor.system.memory import view_at, writeable_view
-from zactor.values.classes import class_named
-from zactor.values.shapes import is_tensor
+from zactor.values.types.classes import class_named
+from zactor.values.types.shapes import is_tensor
 
 _ORDER = "<" if sys.byteorder == "little" else ">"
 

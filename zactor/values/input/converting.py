@@ -23,13 +23,14 @@ import msgspec
 
 from zactor.errors import Refused, UserError
 from zactor.units import ByteSize, Duration, Nanoseconds, Unit, parse_duration
-from zactor.values import arrays, classes, models, rules
-from zactor.values.fields import has_named_fields, is_collection, limits_of, tag_of, union_arms
-from zactor.values.given_fields import declared_keys, ignored_keys
-from zactor.values.lax_input import is_converted
-from zactor.values.reading import concrete, value_of
-from zactor.values.secret import BLANK, holds_secret
-from zactor.values.shapes import (
+from zactor.values.arrays import arrays
+from zactor.values.secrets.secret import BLANK, holds_secret
+from zactor.values.texts.text import did_you_mean, join, word
+from zactor.values.types import classes, models, rules
+from zactor.values.types.fields import has_named_fields, is_collection, limits_of, tag_of, union_arms
+from zactor.values.types.given_fields import declared_keys, ignored_keys
+from zactor.values.types.lax_input import is_converted
+from zactor.values.types.shapes import (
     arms_of,
     cached_by_type,
     class_of,
@@ -40,8 +41,8 @@ from zactor.values.shapes import (
     resolved,
     unit_of,
 )
-from zactor.values.text import did_you_mean, join, word
-from zactor.values.type_descriptions import describe_type
+from zactor.values.types.type_descriptions import describe_type
+from zactor.values.wire.reading import concrete, value_of
 
 FieldPath: TypeAlias = tuple[str | int, ...]
 
@@ -88,7 +89,7 @@ class Converter:
     """Converts plain values to declared types.
 
     There are two callers. `words.typed` serves settings and commands: the input is written.
-    `contracts/inputs.py` serves gateways: the input is not written.
+    `kernel/contracts/inputs.py` serves gateways: the input is not written.
     """
 
     is_written: bool = True

@@ -12,8 +12,8 @@ from datetime import timedelta
 from typing import Any
 
 from zactor.units import Nanoseconds, Unit, parse_duration, timedelta_ns
-from zactor.values.hints import type_hints
-from zactor.values.shapes import arms_of, bare
+from zactor.values.types.hints import type_hints
+from zactor.values.types.shapes import arms_of, bare
 
 _LISTINGS = ("__dataclass_fields__", "__struct_fields__", "_fields", "model_fields")
 

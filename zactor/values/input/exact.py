@@ -16,9 +16,9 @@ from typing import Any
 import msgspec
 
 from zactor.stored_names import stored_name_of
-from zactor.values import stored
-from zactor.values.plain import decode_any
-from zactor.values.secret import BLANK, Secret, marked
+from zactor.values.secrets.secret import BLANK, Secret, marked
+from zactor.values.storing import stored
+from zactor.values.wire.plain import decode_any
 
 _PARTS = ("attributes", "arguments", "set")
 """The entries of `StoredObject.more` that belong to an object's value. Only the first entry matters for equality."""

@@ -24,19 +24,21 @@ import msgspec
 
 from zactor.errors import UserError
 from zactor.units import Duration, Nanoseconds, parse_duration, parse_size
-from zactor.values import arrays, rules, stored
-from zactor.values.classes import class_named, field_names
-from zactor.values.codec import plain_of
-from zactor.values.comparing import fits, same
-from zactor.values.converting import Converter, FieldPath, unit_in, with_parts
-from zactor.values.converting import WrongValueError as WrongValueError
-from zactor.values.converting import digits_kept as digits_kept
-from zactor.values.converting import floats as floats
-from zactor.values.reading import reader_of
-from zactor.values.secret import BLANK, hidden, holds_secret
-from zactor.values.shapes import Ref, arms_of, bare, is_struct, names_of, unit_of
-from zactor.values.text import readable
-from zactor.values.times import has_text
+from zactor.values.arrays import arrays
+from zactor.values.input.converting import Converter, FieldPath, unit_in, with_parts
+from zactor.values.input.converting import WrongValueError as WrongValueError
+from zactor.values.input.converting import digits_kept as digits_kept
+from zactor.values.input.converting import floats as floats
+from zactor.values.secrets.secret import BLANK, hidden, holds_secret
+from zactor.values.storing import stored
+from zactor.values.storing.times import has_text
+from zactor.values.texts.text import readable
+from zactor.values.types import rules
+from zactor.values.types.classes import class_named, field_names
+from zactor.values.types.comparing import fits, same
+from zactor.values.types.shapes import Ref, arms_of, bare, is_struct, names_of, unit_of
+from zactor.values.wire.codec import plain_of
+from zactor.values.wire.reading import reader_of
 
 _STORED_KEY = "zactor.value"  # `topology/secrets.py` has the same text
 """A mapping with only this key holds a setting in the stored form, in hexadecimal digits: see `for_topology`."""

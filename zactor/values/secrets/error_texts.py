@@ -12,9 +12,9 @@ from collections.abc import Callable
 import msgspec
 
 from zactor.errors import ActorFailed, Failure, Refused, is_own_module
-from zactor.values import masking
-from zactor.values.secret import MARK, Secret, content_of, marked
-from zactor.values.text import readable
+from zactor.values.secrets import masking
+from zactor.values.secrets.secret import MARK, Secret, content_of, marked
+from zactor.values.texts.text import readable
 
 TEXT_LENGTH_MAX = 10_000
 DETAIL_LENGTH_MAX = 100_000

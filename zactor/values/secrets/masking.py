@@ -17,9 +17,9 @@ from urllib.parse import quote, quote_plus
 
 import msgspec
 
-from zactor.values.plain import PLAIN
-from zactor.values.secret import BLANK, MARK, Secret, hidden, is_secret
-from zactor.values.shapes import is_model, is_struct, names_of
+from zactor.values.secrets.secret import BLANK, MARK, Secret, hidden, is_secret
+from zactor.values.types.shapes import is_model, is_struct, names_of
+from zactor.values.wire.plain import PLAIN
 
 LENGTH_MIN = 4
 """A shorter secret is not masked: it would be found in words and numbers all over a log."""

@@ -12,7 +12,7 @@ import typing
 from collections.abc import Callable, Iterator
 from typing import Any, ClassVar
 
-from zactor.values.shapes import hints_of, is_model, is_struct, names_of
+from zactor.values.types.shapes import hints_of, is_model, is_struct, names_of
 
 MARK = "\U0010ffffsecret:"
 """The prefix of a marked secret. It begins with a noncharacter of Unicode. `zactor/recording/_tape.c` has it, too."""

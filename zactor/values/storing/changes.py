@@ -25,14 +25,10 @@ from typing import Any
 import msgspec
 
 from zactor.stored_names import present_name, stored_name_of, stored_path_of
-from zactor.values import classes, droppable_fields, models
-from zactor.values.classes import class_named, field_names
-from zactor.values.comparing import fits
-from zactor.values.plain import PLAIN
-from zactor.values.renames import former_names_of
-from zactor.values.secret import parts_in
-from zactor.values.shapes import is_model, type_text, types_of
-from zactor.values.stored import (
+from zactor.values.secrets.secret import parts_in
+from zactor.values.storing import droppable_fields
+from zactor.values.storing.renames import former_names_of
+from zactor.values.storing.stored import (
     FieldDump,
     StandIn,
     StoredObject,
@@ -44,8 +40,13 @@ from zactor.values.stored import (
     object_of,
     renamed,
 )
-from zactor.values.type_descriptions import describe_type, known_types_of
-from zactor.values.typed_dicts import DeclaredKeys, key_misfit, keys_in
+from zactor.values.storing.typed_dicts import DeclaredKeys, key_misfit, keys_in
+from zactor.values.types import classes, models
+from zactor.values.types.classes import class_named, field_names
+from zactor.values.types.comparing import fits
+from zactor.values.types.shapes import is_model, type_text, types_of
+from zactor.values.types.type_descriptions import describe_type, known_types_of
+from zactor.values.wire.plain import PLAIN
 
 
 class Shape(msgspec.Struct, array_like=True):

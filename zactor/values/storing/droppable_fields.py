@@ -11,8 +11,8 @@ import sys
 from collections.abc import Iterator
 from typing import Literal
 
-from zactor.values.classes import field_names
-from zactor.values.phrases import counted
+from zactor.values.texts.phrases import counted
+from zactor.values.types.classes import field_names
 
 accepted: set[str] = set()
 """The fields that `up --drop-field` has named, such as `Paid.currency`."""

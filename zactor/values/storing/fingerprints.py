@@ -29,7 +29,9 @@ from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Protocol, TypeAlias
 
 from zactor.system.checksum import crc32c
-from zactor.values.classes import (
+from zactor.values.secrets.secret import BLANK, is_secret
+from zactor.values.storing.renames import aliases_of, former_names_of
+from zactor.values.types.classes import (
     attributes_in,
     base_of,
     base_value,
@@ -39,11 +41,9 @@ from zactor.values.classes import (
     generic_of,
     own_fields,
 )
-from zactor.values.comparing import is_handle, same
-from zactor.values.plain import EXACT, PLAIN, encode, encoded
-from zactor.values.renames import aliases_of, former_names_of
-from zactor.values.secret import BLANK, is_secret
-from zactor.values.shapes import Ref, is_array, is_tensor
+from zactor.values.types.comparing import is_handle, same
+from zactor.values.types.shapes import Ref, is_array, is_tensor
+from zactor.values.wire.plain import EXACT, PLAIN, encode, encoded
 
 PASTS_MAX = 1024
 """The most combinations of former names and new fields that are tried. This covers ten renames in one argument."""

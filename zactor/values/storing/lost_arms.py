@@ -12,10 +12,10 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from zactor.values.changes import Shape, Shapes
-from zactor.values.classes import generic_of
-from zactor.values.fields import tag_of
-from zactor.values.stored import loads, names_of_classes
+from zactor.values.storing.changes import Shape, Shapes
+from zactor.values.storing.stored import loads, names_of_classes
+from zactor.values.types.classes import generic_of
+from zactor.values.types.fields import tag_of
 
 _SCALARS = {"NoneType", "UnsetType", "Literal", "bool", "int", "float", "bytes", "bytearray", "str"}
 _TEXTS = {"date", "time", "datetime", "timedelta", "UUID", "Decimal", "Path", "PurePath", "Ref"}

@@ -18,23 +18,23 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from zactor.values import models
-from zactor.values.changes import Migration, Shape, ShapeMismatch, Shapes, are_current, shape_of
-from zactor.values.classes import class_named, generic_of, has_shape, is_shipped
-from zactor.values.comparing import fits
-from zactor.values.fields import tag_of
-from zactor.values.lost_arms import LostArms, dumped_keys, has_choice, names_in, short_name
-from zactor.values.packing import packed
-from zactor.values.plain import PLAIN, UNDECODABLE, encoded, extension, unchanged
-from zactor.values.reading import OBJECTS, concrete, reader_of
-from zactor.values.secret import has_secret
-from zactor.values.shapes import (
+from zactor.values.secrets.secret import has_secret
+from zactor.values.storing.changes import Migration, Shape, ShapeMismatch, Shapes, are_current, shape_of
+from zactor.values.storing.lost_arms import LostArms, dumped_keys, has_choice, names_in, short_name
+from zactor.values.storing.stored import StoredObject, class_for, loads
+from zactor.values.types import models
+from zactor.values.types.classes import class_named, generic_of, has_shape, is_shipped
+from zactor.values.types.comparing import fits
+from zactor.values.types.fields import tag_of
+from zactor.values.types.shapes import (
     is_model,
     names_of,
     type_text,
 )
-from zactor.values.stored import StoredObject, class_for, loads
-from zactor.values.type_descriptions import TypeDescription, describe_type
+from zactor.values.types.type_descriptions import TypeDescription, describe_type
+from zactor.values.wire.packing import packed
+from zactor.values.wire.plain import PLAIN, UNDECODABLE, encoded, extension, unchanged
+from zactor.values.wire.reading import OBJECTS, concrete, reader_of
 
 OmittedDefaults: TypeAlias = dict[str, dict[str, bytes]]
 """The results of `omitted_defaults`, by the names of the classes, as in `Shapes`."""

@@ -39,12 +39,17 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from zactor.stored_names import stored_name
-from zactor.values import arrays, classes, models, tensors
-from zactor.values.classes import attributes_in, base_of, class_named, field_names, fields_in
-from zactor.values.comparing import same
-from zactor.values.copying import copied
-from zactor.values.members import label_of
-from zactor.values.plain import (
+from zactor.values.arrays import arrays, tensors
+from zactor.values.secrets.secret import BLANK, Secret, holds_secret, is_secret, parts_in, unwrapped, wrapped
+from zactor.values.storing.members import label_of
+from zactor.values.storing.renames import former_names_of
+from zactor.values.storing.times import has_text, time_of, zone_of
+from zactor.values.types import classes, models
+from zactor.values.types.classes import attributes_in, base_of, class_named, field_names, fields_in
+from zactor.values.types.comparing import same
+from zactor.values.types.shapes import Ref, arms_of, class_of, is_model, is_tensor, names_of
+from zactor.values.wire.copying import copied
+from zactor.values.wire.plain import (
     PLAIN,
     TOO_DEEP,
     decode_any,
@@ -56,11 +61,7 @@ from zactor.values.plain import (
     refusal,
     unchanged,
 )
-from zactor.values.plain import Unkeepable as Unkeepable
-from zactor.values.renames import former_names_of
-from zactor.values.secret import BLANK, Secret, holds_secret, is_secret, parts_in, unwrapped, wrapped
-from zactor.values.shapes import Ref, arms_of, class_of, is_model, is_tensor, names_of
-from zactor.values.times import has_text, time_of, zone_of
+from zactor.values.wire.plain import Unkeepable as Unkeepable
 
 TAG = 6
 """The extension that holds a tag: the name of the sort of value that follows."""

@@ -11,9 +11,9 @@ import typing
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, TypeAlias
 
-from zactor.values.classes import field_names
-from zactor.values.comparing import fits
-from zactor.values.shapes import (
+from zactor.values.types.classes import field_names
+from zactor.values.types.comparing import fits
+from zactor.values.types.shapes import (
     Ref,
     arms_of,
     class_of,
@@ -25,7 +25,7 @@ from zactor.values.shapes import (
     resolved,
     type_text,
 )
-from zactor.values.type_descriptions import TYPES_MAX, known_types_of
+from zactor.values.types.type_descriptions import TYPES_MAX, known_types_of
 
 DeclaredKeys: TypeAlias = dict[str, dict[str, tuple[str, bool]]]
 """By the name of a `TypedDict`, and then by key: the text of the key's type, and whether the key is required."""

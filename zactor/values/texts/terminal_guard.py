@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from typing import Any, TextIO
 
 from zactor.system.terminal import is_terminal
-from zactor.values.text import harmless_output, one_line, with_colours
+from zactor.values.texts.text import harmless_output, one_line, with_colours
 
 
 @contextlib.contextmanager

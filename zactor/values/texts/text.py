@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from zactor.errors import UserError
-from zactor.values.phrases import cut_after
+from zactor.values.texts.phrases import cut_after
 
 Say: TypeAlias = Callable[[str], None]
 """Takes a notice for the user while the work goes on. A command prints it."""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import Any, TypeVar, cast
 
 from zactor.errors import place_of_caller
-from zactor.values.text import did_you_mean
+from zactor.values.texts.text import did_you_mean
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -29,16 +29,16 @@ from typing import Any, NamedTuple, cast
 import msgspec
 
 from zactor.stored_names import present_name, stored_name_of
-from zactor.values import main_names
-from zactor.values.lazy_imports import imported
-from zactor.values.shapes import is_model, is_row, is_struct, is_tensor, names_of
-from zactor.values.type_descriptions import describe_type
+from zactor.values.storing import main_names
+from zactor.values.types.lazy_imports import imported
+from zactor.values.types.shapes import is_model, is_row, is_struct, is_tensor, names_of
+from zactor.values.types.type_descriptions import describe_type
 
 _CONSTANT_FACTORIES = (None, list, tuple, dict, set, frozenset)
 
 _SCALARS = frozenset((type(None), bool, int, float, str, bytes, datetime.datetime, decimal.Decimal))
 
-_OWN_FOLDERS = (__file__.rsplit("/", 2)[0] + "/", __file__.rsplit("/", 3)[0] + "/nodes/")
+_OWN_FOLDERS = (__file__.rsplit("/", 3)[0] + "/", __file__.rsplit("/", 4)[0] + "/nodes/")
 
 _may_import = contextvars.ContextVar("may_import", default=True)
 

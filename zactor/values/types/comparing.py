@@ -11,9 +11,10 @@ from collections import defaultdict, deque
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from zactor.values import tensors
-from zactor.values.classes import attributes_in, field_names, fields_in, generic_of
-from zactor.values.shapes import (
+from zactor.values.arrays import tensors
+from zactor.values.storing.times import zone_of
+from zactor.values.types.classes import attributes_in, field_names, fields_in, generic_of
+from zactor.values.types.shapes import (
     arms_of,
     class_of,
     is_array_type,
@@ -25,7 +26,6 @@ from zactor.values.shapes import (
     resolved,
     types_of,
 )
-from zactor.values.times import zone_of
 
 COLLECTIONS = (list, tuple, set, frozenset)
 """The classes whose values are accepted in place of each other: a list in a `tuple` field does no harm."""

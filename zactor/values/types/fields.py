@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from zactor.values.shapes import (
+from zactor.values.types.shapes import (
     WRAPPERS,
     arms_of,
     is_read_only,

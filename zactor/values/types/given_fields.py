@@ -14,11 +14,11 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from zactor.system.checksum import crc32c
-from zactor.values.classes import allows_extra
-from zactor.values.models import GivenDump, adapter_of
-from zactor.values.shapes import cached_by_type
-from zactor.values.stored import FieldDump
-from zactor.values.type_descriptions import describe_type
+from zactor.values.storing.stored import FieldDump
+from zactor.values.types.classes import allows_extra
+from zactor.values.types.models import GivenDump, adapter_of
+from zactor.values.types.shapes import cached_by_type
+from zactor.values.types.type_descriptions import describe_type
 
 FRAMES_MAX = 1024
 """The most combinations of a model and its set fields that a writer or a reader remembers. Senders choose them."""

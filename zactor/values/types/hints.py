@@ -19,7 +19,7 @@ from collections.abc import Callable
 from types import FunctionType, MemberDescriptorType, SimpleNamespace
 from typing import Any
 
-from zactor.introspection.members import FunctionHolder
+from zactor.system.introspection.members import FunctionHolder
 
 _MEMBERS = (FunctionType, FunctionHolder, MemberDescriptorType, property, staticmethod, classmethod)
 """The classes of members that may hide a type of the same name, as the field in `date: date` does."""

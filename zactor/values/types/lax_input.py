@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from decimal import Context, Decimal
 from typing import Any
 
-from zactor.values.shapes import unit_of
-from zactor.values.type_descriptions import FieldDescription, TypeDescription
+from zactor.values.types.shapes import unit_of
+from zactor.values.types.type_descriptions import FieldDescription, TypeDescription
 
 _AS_THEY_ARE: dict[Any, tuple[type, ...]] = {
     bool: (bool,),

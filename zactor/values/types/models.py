@@ -22,12 +22,13 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
-from zactor.values.classes import allows_extra, made, model_of
-from zactor.values.comparing import COLLECTIONS, same
-from zactor.values.fields import tag_of
-from zactor.values.renames import former_names_of
-from zactor.values.rules import parts_of_schema
-from zactor.values.shapes import (
+from zactor.values.storing.renames import former_names_of
+from zactor.values.storing.times import has_text
+from zactor.values.types.classes import allows_extra, made, model_of
+from zactor.values.types.comparing import COLLECTIONS, same
+from zactor.values.types.fields import tag_of
+from zactor.values.types.rules import parts_of_schema
+from zactor.values.types.shapes import (
     arms_of,
     cached_by_type,
     class_of,
@@ -39,8 +40,7 @@ from zactor.values.shapes import (
     resolved,
     types_of,
 )
-from zactor.values.times import has_text
-from zactor.values.type_descriptions import describe_type
+from zactor.values.types.type_descriptions import describe_type
 
 _JSON_OPTIONS = ("use_enum_values", "json_encoders", "ser_json_bytes", "ser_json_timedelta", "ser_json_temporal")
 """The options of a model that make its dump differ from the usual JSON of its fields' types."""

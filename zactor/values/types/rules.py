@@ -13,7 +13,7 @@ import typing
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from zactor.values.shapes import bare, cached_by_type, class_of, is_model, resolved
+from zactor.values.types.shapes import bare, cached_by_type, class_of, is_model, resolved
 
 _LIBRARIES = ("pydantic", "annotated_types")
 

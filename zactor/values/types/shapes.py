@@ -19,8 +19,8 @@ from typing import Any, ClassVar, Generic, TypeVar
 import msgspec
 
 from zactor.units import Unit
-from zactor.values.hints import type_hints, written_annotations
-from zactor.values.renames import former_names_of
+from zactor.values.storing.renames import former_names_of
+from zactor.values.types.hints import type_hints, written_annotations
 
 M_contra = TypeVar("M_contra", contravariant=True)
 R = TypeVar("R")

@@ -22,10 +22,10 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
-from zactor.values.fields import StructTag, is_collection, limits_of, tag_of, unmarked
-from zactor.values.hints import known_type, written_annotations
-from zactor.values.renames import former_names_of
-from zactor.values.shapes import (
+from zactor.values.storing.renames import former_names_of
+from zactor.values.types.fields import StructTag, is_collection, limits_of, tag_of, unmarked
+from zactor.values.types.hints import known_type, written_annotations
+from zactor.values.types.shapes import (
     Ref,
     arms_of,
     class_of,

@@ -16,12 +16,12 @@ from typing import Any, TypeAlias
 import msgspec
 
 from zactor.errors import TooLarge
-from zactor.values import arrays, tensors
-from zactor.values.array_pieces import ALIGNMENT, ArrayPiece, as_bytes, own_copy
-from zactor.values.nested_arrays import current_piece, mentions_piece
-from zactor.values.packing import packed
-from zactor.values.plain import Pack, Unkeepable, changed, encoded
-from zactor.values.shapes import arms_of, array_fields, bulk_fields, class_of, resolved
+from zactor.values.arrays import arrays, tensors
+from zactor.values.arrays.array_pieces import ALIGNMENT, ArrayPiece, as_bytes, own_copy
+from zactor.values.arrays.nested_arrays import current_piece, mentions_piece
+from zactor.values.types.shapes import arms_of, array_fields, bulk_fields, class_of, resolved
+from zactor.values.wire.packing import packed
+from zactor.values.wire.plain import Pack, Unkeepable, changed, encoded
 
 BULK_BYTES_MAX = 1 << 30
 """The most bytes of the arrays and `Bulk` fields of one message or answer together."""

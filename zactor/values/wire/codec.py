@@ -15,27 +15,27 @@ from typing import Any
 
 import msgspec
 
-from zactor.values.packing import packed as packed
-from zactor.values.packing import packer as packer
-from zactor.values.plain import NAME_LENGTH_MAX as NAME_LENGTH_MAX
-from zactor.values.plain import PLAIN as PLAIN
-from zactor.values.plain import SCALARS as SCALARS
-from zactor.values.plain import TYPED as TYPED
-from zactor.values.plain import TYPES, Decode, Unkeepable
-from zactor.values.plain import UNDECODABLE as UNDECODABLE
-from zactor.values.plain import Pack as Pack
-from zactor.values.plain import decode_any as decode_any
-from zactor.values.plain import encode as encode
-from zactor.values.plain import encoded as encoded
-from zactor.values.plain import exactly as exactly
-from zactor.values.plain import extension as extension
-from zactor.values.plain import plain_of as plain_of
-from zactor.values.plain import widened as widened
-from zactor.values.reading import OBJECTS as OBJECTS
-from zactor.values.reading import read as read
-from zactor.values.reading import reader_of
-from zactor.values.secret import is_secret
-from zactor.values.shapes import is_model, is_struct, names_of
+from zactor.values.secrets.secret import is_secret
+from zactor.values.types.shapes import is_model, is_struct, names_of
+from zactor.values.wire.packing import packed as packed
+from zactor.values.wire.packing import packer as packer
+from zactor.values.wire.plain import NAME_LENGTH_MAX as NAME_LENGTH_MAX
+from zactor.values.wire.plain import PLAIN as PLAIN
+from zactor.values.wire.plain import SCALARS as SCALARS
+from zactor.values.wire.plain import TYPED as TYPED
+from zactor.values.wire.plain import TYPES, Decode, Unkeepable
+from zactor.values.wire.plain import UNDECODABLE as UNDECODABLE
+from zactor.values.wire.plain import Pack as Pack
+from zactor.values.wire.plain import decode_any as decode_any
+from zactor.values.wire.plain import encode as encode
+from zactor.values.wire.plain import encoded as encoded
+from zactor.values.wire.plain import exactly as exactly
+from zactor.values.wire.plain import extension as extension
+from zactor.values.wire.plain import plain_of as plain_of
+from zactor.values.wire.plain import widened as widened
+from zactor.values.wire.reading import OBJECTS as OBJECTS
+from zactor.values.wire.reading import read as read
+from zactor.values.wire.reading import reader_of
 
 _SENDABLE = (
     *TYPES.values(), int, float, str, bytes, bytearray, type(None), enum.Enum, PurePath,

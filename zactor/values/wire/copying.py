@@ -26,12 +26,19 @@ from typing import Any, TypeAlias
 import msgspec
 
 from zactor.units import Nanoseconds
-from zactor.values import arrays, classes, tensors
-from zactor.values.classes import attributes_in, field_names, fields_in, is_shipped, with_attributes, with_subclasses
-from zactor.values.comparing import is_handle
-from zactor.values.plain import PLAIN, TOO_DEEP, Pack, Unkeepable, refusal
-from zactor.values.secret import Secret, is_secret
-from zactor.values.shapes import (
+from zactor.values.arrays import arrays, tensors
+from zactor.values.secrets.secret import Secret, is_secret
+from zactor.values.types import classes
+from zactor.values.types.classes import (
+    attributes_in,
+    field_names,
+    fields_in,
+    is_shipped,
+    with_attributes,
+    with_subclasses,
+)
+from zactor.values.types.comparing import is_handle
+from zactor.values.types.shapes import (
     Ref,
     arms_of,
     array_class_of,
@@ -43,7 +50,8 @@ from zactor.values.shapes import (
     resolved,
     types_of,
 )
-from zactor.values.type_descriptions import types_in
+from zactor.values.types.type_descriptions import types_in
+from zactor.values.wire.plain import PLAIN, TOO_DEEP, Pack, Unkeepable, refusal
 
 _VALUES = (datetime.date, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID, Secret, Ref, msgspec.Raw)
 _FIXED = PLAIN | {*_VALUES, datetime.datetime, type(Path()), Nanoseconds, msgspec.UnsetType, msgspec.msgpack.Ext}

@@ -18,9 +18,9 @@ import msgspec
 from msgspec import Raw
 from msgspec.msgpack import Ext
 
-from zactor.values import stored
-from zactor.values.plain import TYPED, UNDECODABLE, decode_any, encoded, plain_of, unchanged
-from zactor.values.reading import DECLARED, OBJECTS
+from zactor.values.storing import stored
+from zactor.values.wire.plain import TYPED, UNDECODABLE, decode_any, encoded, plain_of, unchanged
+from zactor.values.wire.reading import DECLARED, OBJECTS
 
 GROWTH_MAX = 16
 """A value counts with at least this fraction of its bytes, so that a limit still bounds the memory."""

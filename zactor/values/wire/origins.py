@@ -14,7 +14,7 @@ import sys
 from collections.abc import Collection
 from pathlib import Path
 
-from zactor.values.plain import Unkeepable
+from zactor.values.wire.plain import Unkeepable
 
 
 def module_for_receiver(kind: type, declared: Collection[type]) -> str:

@@ -29,9 +29,14 @@ import msgspec
 from msgspec.msgpack import Ext
 
 from zactor.units import Duration, Nanoseconds
-from zactor.values import arrays, models, stored
-from zactor.values.array_pieces import ArrayPiece
-from zactor.values.classes import (
+from zactor.values.arrays import arrays
+from zactor.values.arrays.array_pieces import ArrayPiece
+from zactor.values.arrays.nested_arrays import current_piece
+from zactor.values.secrets.secret import Secret
+from zactor.values.storing import stored
+from zactor.values.storing.times import has_text
+from zactor.values.types import models
+from zactor.values.types.classes import (
     attributes_in,
     field_names,
     has_shape,
@@ -39,26 +44,9 @@ from zactor.values.classes import (
     is_shipped,
     may_change_when_made,
 )
-from zactor.values.comparing import COLLECTIONS, fits, same
-from zactor.values.given_fields import FRAMES_MAX, types_checksum
-from zactor.values.nested_arrays import current_piece
-from zactor.values.origins import module_for_receiver
-from zactor.values.plain import (
-    PLAIN,
-    TOO_DEEP,
-    Pack,
-    Unkeepable,
-    changed,
-    encoded,
-    exactly,
-    is_scalar_of_library,
-    plain_of,
-    refusal,
-    unchanged,
-)
-from zactor.values.reading import DECLARED, LOOSE, ValueReader, concrete, reader_of
-from zactor.values.secret import Secret
-from zactor.values.shapes import (
+from zactor.values.types.comparing import COLLECTIONS, fits, same
+from zactor.values.types.given_fields import FRAMES_MAX, types_checksum
+from zactor.values.types.shapes import (
     Ref,
     arms_of,
     array_class_of,
@@ -75,8 +63,22 @@ from zactor.values.shapes import (
     resolved,
     types_of,
 )
-from zactor.values.times import has_text
-from zactor.values.type_descriptions import types_in
+from zactor.values.types.type_descriptions import types_in
+from zactor.values.wire.origins import module_for_receiver
+from zactor.values.wire.plain import (
+    PLAIN,
+    TOO_DEEP,
+    Pack,
+    Unkeepable,
+    changed,
+    encoded,
+    exactly,
+    is_scalar_of_library,
+    plain_of,
+    refusal,
+    unchanged,
+)
+from zactor.values.wire.reading import DECLARED, LOOSE, ValueReader, concrete, reader_of
 
 T = TypeVar("T")
 

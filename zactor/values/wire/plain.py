@@ -17,12 +17,12 @@ from typing import Any, TypeAlias
 import msgspec
 from msgspec.msgpack import Ext
 
-from zactor.values import tensors
-from zactor.values.classes import base_of
-from zactor.values.models import dump_of
-from zactor.values.secret import Secret, marked, secret_of
-from zactor.values.shapes import Ref, class_of, is_model, is_tensor, names_of
-from zactor.values.times import has_text
+from zactor.values.arrays import tensors
+from zactor.values.secrets.secret import Secret, marked, secret_of
+from zactor.values.storing.times import has_text
+from zactor.values.types.classes import base_of
+from zactor.values.types.models import dump_of
+from zactor.values.types.shapes import Ref, class_of, is_model, is_tensor, names_of
 
 NAME_LENGTH_MAX = 255
 """The most characters in the name of a node, a process or a message."""

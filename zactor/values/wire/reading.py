@@ -22,16 +22,17 @@ import msgspec
 from msgspec import Raw, ValidationError
 
 from zactor.stored_names import stored_name_of
-from zactor.values import arrays, classes, models, stored
-from zactor.values.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
-from zactor.values.comparing import fits
-from zactor.values.fields import tag_of
-from zactor.values.given_fields import FRAMES_MAX, given_dump, types_checksum
-from zactor.values.members import labelled_member
-from zactor.values.plain import Decode, decode_any, extension, simple_of, unchanged
-from zactor.values.renames import former_names_of, matched_names
-from zactor.values.secret import is_secret
-from zactor.values.shapes import (
+from zactor.values.arrays import arrays
+from zactor.values.secrets.secret import is_secret
+from zactor.values.storing import stored
+from zactor.values.storing.members import labelled_member
+from zactor.values.storing.renames import former_names_of, matched_names
+from zactor.values.types import classes, models
+from zactor.values.types.classes import base_of, class_named, field_names, is_shipped, with_subclasses, without_imports
+from zactor.values.types.comparing import fits
+from zactor.values.types.fields import tag_of
+from zactor.values.types.given_fields import FRAMES_MAX, given_dump, types_checksum
+from zactor.values.types.shapes import (
     Ref,
     arms_of,
     cached_by_type,
@@ -47,7 +48,8 @@ from zactor.values.shapes import (
     resolved,
     types_of,
 )
-from zactor.values.type_descriptions import types_in
+from zactor.values.types.type_descriptions import types_in
+from zactor.values.wire.plain import Decode, decode_any, extension, simple_of, unchanged
 
 DECLARED = 7
 """The extension for a value that the plain form of its declared type would change. It holds the stored form."""

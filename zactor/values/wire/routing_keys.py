@@ -7,11 +7,11 @@ from typing import Any
 
 from msgspec import msgpack
 
-from zactor.values import stored
-from zactor.values.given_fields import given_dump
-from zactor.values.models import GivenDump
-from zactor.values.plain import TYPED, unchanged
-from zactor.values.reading import OBJECTS
+from zactor.values.storing import stored
+from zactor.values.types.given_fields import given_dump
+from zactor.values.types.models import GivenDump
+from zactor.values.wire.plain import TYPED, unchanged
+from zactor.values.wire.reading import OBJECTS
 
 
 def bare_key(value: bytes) -> bytes:

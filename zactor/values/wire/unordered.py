@@ -14,7 +14,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from zactor.values.type_descriptions import TYPES_MAX, TypeDescription
+from zactor.values.types.type_descriptions import TYPES_MAX, TypeDescription
 
 UnorderedPath: TypeAlias = tuple[int | str, ...]
 """Steps into a value, and at last `SET`, `DICT` or `ANY`. A step is an index, a field's name, `EACH` or `EACH_KEY`."""

@@ -28,7 +28,7 @@ from nodes.files.operations import AllowFormat, AllowIds, ContinueSnapshots, Fil
 from tests.nodes.files.standins import Cluster
 from zactor.message import Ref, encode
 from zactor.replication.messages import Query
-from zactor.replication.session_records import encode_skip
+from zactor.replication.requests.session_records import encode_skip
 
 A = TypeVar("A")
 

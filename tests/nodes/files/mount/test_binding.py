@@ -27,9 +27,9 @@ from nodes.files.mount.protocol import KernelChannel, KernelRequest, Opcode
 from nodes.files.operations import Settings
 from tests.nodes.files.mount.mounts import APPEND, Kernel, errno_of, with_mounts
 from zactor.errors import UserError
-from zactor.home.keyfile import KeyFile, KeyHome
-from zactor.plugins import libraries
+from zactor.live.home.keyfile import KeyFile, KeyHome
 from zactor.system import mounts
+from zactor.topology.plugins import libraries
 
 pytestmark = pytest.mark.linux
 

@@ -21,7 +21,7 @@ from nodes.files.s3.settings import S3Settings
 from tests.live.running import PATIENCE_S
 from tests.nodes.files.mount.mounts import Mounts, with_mounts, write
 from tests.nodes.files.test_sharing_client import UpgradingCluster
-from zactor.live.listeners import borrowed
+from zactor.live.ports.listeners import borrowed
 from zactor.message import Ref
 from zactor.replication.messages import Submit
 

@@ -16,7 +16,7 @@ from zactor.kernel import events
 from zactor.stateful.durable.stored_errors import stored_error
 from zactor.stateful.workflows.execution import Execution
 from zactor.stateful.workflows.history import RAISED, RETURNED, SLEEP, STARTED, STEP, RunTurn, stored
-from zactor.values.stored import dumps
+from zactor.values.storing.stored import dumps
 from zactor.workflows.agents import ExternalEvent, ZactorDurability
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from zactor.message import BUILT_IN, Message
-from zactor.values.changes import Shape, Shapes
+from zactor.values.storing.changes import Shape, Shapes
 
 
 class ScanState(Message[tuple[bytes, int]], wire=f"{BUILT_IN}ScanState", idempotent=True):

@@ -25,11 +25,11 @@ from zactor.stateful.sql.scans.messages import (
     ScanPage,
     ScanState,
 )
-from zactor.values.changes import Shapes, decode_shapes, shape_of
-from zactor.values.classes import class_named, constant_defaults_of
-from zactor.values.codec import decode_any
-from zactor.values.secret import blanked
-from zactor.values.stored import Unkeepable, dumps
+from zactor.values.secrets.secret import blanked
+from zactor.values.storing.changes import Shapes, decode_shapes, shape_of
+from zactor.values.storing.stored import Unkeepable, dumps
+from zactor.values.types.classes import class_named, constant_defaults_of
+from zactor.values.wire.codec import decode_any
 
 PIECE_SIZE = 2 << 20
 """The most bytes of a page that one answer carries."""

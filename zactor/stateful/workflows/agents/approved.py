@@ -29,9 +29,9 @@ from zactor.stateful.workflows.agents.defaults import (
     with_defaults,
 )
 from zactor.stateful.workflows.agents.replay_checks import is_equal
-from zactor.values.fingerprints import digest_of_argument
-from zactor.values.plain import PLAIN
-from zactor.values.secret import is_secret
+from zactor.values.secrets.secret import is_secret
+from zactor.values.storing.fingerprints import digest_of_argument
+from zactor.values.wire.plain import PLAIN
 
 _UNVALIDATED = "(as sent)"
 """The only parameter of a call that has no validator, or passes it only after a hook has repaired the call."""

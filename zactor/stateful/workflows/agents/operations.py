@@ -44,7 +44,7 @@ from zactor.stateful.workflows.agents.running import (
 from zactor.stateful.workflows.agents.shown import AgentFeed, TextMark, collect_text, mark_of
 from zactor.stateful.workflows.agents.steps import copier_of, make_step
 from zactor.stateful.workflows.awaiting import StepHandle
-from zactor.values.copying import copied
+from zactor.values.wire.copying import copied
 
 T = TypeVar("T")
 

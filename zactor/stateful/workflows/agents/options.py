@@ -15,8 +15,8 @@ from zactor.stateful.durable.attempts import Attempt
 from zactor.stateful.limits.link import Limit, StepLimit
 from zactor.stateful.workflows.agents.running import is_in_run, running_workflow
 from zactor.units import TimeSpan
-from zactor.values.hints import written_annotations
-from zactor.values.text import did_you_mean
+from zactor.values.texts.text import did_you_mean
+from zactor.values.types.hints import written_annotations
 
 MODEL_RETRIES = 3
 """The SDKs of models repeat a request that fails to begin, but none that breaks off in its answer."""

@@ -16,9 +16,9 @@ from types import SimpleNamespace
 from pydantic import BaseModel
 
 from zactor.stateful.introspection.user_code import is_of_user
-from zactor.values.classes import attributes_in
-from zactor.values.comparing import is_handle
-from zactor.values.copying import copied_with
+from zactor.values.types.classes import attributes_in
+from zactor.values.types.comparing import is_handle
+from zactor.values.wire.copying import copied_with
 
 _CONTAINERS = (list, dict, set, deque, bytearray, UserList, UserDict)
 

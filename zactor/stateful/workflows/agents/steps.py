@@ -21,7 +21,7 @@ from pydantic_ai.durable_exec import (
 )
 from pydantic_ai.exceptions import ModelRequestRejectedError
 
-from zactor.loop.driven import DrivenLoop
+from zactor.sansio.loop.driven import DrivenLoop
 from zactor.stateful.durable.attempts import Attempt
 from zactor.stateful.durable.step_jobs import mark_as_final, step_options
 from zactor.stateful.workflows.agents.options import AgentStepOptions, running_attempt

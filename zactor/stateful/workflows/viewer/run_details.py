@@ -14,8 +14,8 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.debug.formatting import LENGTH_MAX
-from zactor.plugins.loaded_code import checksum_of
+from zactor.debug.display.formatting import LENGTH_MAX
+from zactor.deploys.code.loaded_code import checksum_of
 from zactor.stateful.durable.entries import Entries
 from zactor.stateful.durable.stored_errors import error_text
 from zactor.stateful.feeds.feed import Feed
@@ -25,8 +25,8 @@ from zactor.stateful.workflows.arrivals import AnswerArrival, BeginArrival, Canc
 from zactor.stateful.workflows.history import RunTurn
 from zactor.stateful.workflows.stored_runs import HistoryItem, StoredRun, items_of
 from zactor.stateful.workflows.viewer.run_list import RunRow, row_of
-from zactor.values.stored import loads
-from zactor.values.words import plain, to_json
+from zactor.values.input.words import plain, to_json
+from zactor.values.storing.stored import loads
 
 ITEMS_MAX = 500
 """The most items of a feed that are shown. The page shows the last items."""

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from zactor.errors import Failure, UserError
-from zactor.home.folders import Home, NotRunning, command_name
+from zactor.live.home.folders import Home, NotRunning, command_name
 from zactor.stateful.checks.waiting_runs import stored_runs
 from zactor.stateful.durable.client import check_durable, copy_of
 from zactor.stateful.durable.export import read_copy

@@ -1,0 +1,1 @@
+"""Finds and shows how the attributes of an actor change."""

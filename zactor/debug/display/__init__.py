@@ -1,0 +1,1 @@
+"""Shows recorded messages to people, without the classes of their users."""

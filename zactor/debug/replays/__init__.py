@@ -1,0 +1,1 @@
+"""Runs one actor again, alone, from its recording. Begin with `replay.py`."""

@@ -1,1 +1,0 @@
-"""The vocabulary of background jobs: `Cron` says when a timer fires."""

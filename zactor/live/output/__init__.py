@@ -1,0 +1,1 @@
+"""What a live process writes: its log file, what its nodes print, and its spans."""

@@ -1,0 +1,1 @@
+"""Runs the calls, the thread functions and the steps of actors in virtual time."""

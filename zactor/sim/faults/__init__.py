@@ -1,0 +1,1 @@
+"""Draws and causes the faults of a simulation, and the procedures of its operator."""

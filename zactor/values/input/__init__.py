@@ -1,0 +1,1 @@
+"""Converts what people and other programs write, such as YAML, JSON and arguments, to declared types."""

@@ -1,0 +1,1 @@
+"""Texts for people: encodings, phrases, and what is safe to print."""

@@ -1,0 +1,1 @@
+"""Reads the types that users declare: annotations, dataclasses, structs and models of pydantic."""

@@ -1,0 +1,1 @@
+"""Values in messages: packed as msgpack, read again by their declared types, or copied within a process."""
