@@ -72,17 +72,21 @@ PLACES = {
     ("zactor.account", "zactor.account"): "expectations troubles witness",
     ("zactor.asyncio_actor", "zactor.sim.asyncio_actor"): "actor network packets ports socket_loop streams",
     ("zactor.classes", "zactor.classes"): "constructors handlers method_messages",
-    ("zactor.cli", "zactor.cli"): (
-        "api asking client common exportfiles node_reports prometheus replaying system_copies takeover time_limit"
-        " why_facts"
-    ),
-    ("zactor.cli", "zactor.cli.arguments"): "flags invocation selection typer_internals",
+    ("zactor.cli", "zactor.cli"): "api asking client common node_reports replaying why_facts",
+    ("zactor.cli", "zactor.kubernetes"): "exportfiles",
+    ("zactor.cli", "zactor.launchers"): "prometheus",
+    ("zactor.cli", "zactor.topology.plugins"): "system_copies",
+    ("zactor.cli", "zactor.launchers.remote"): "takeover",
+    ("zactor.cli", "zactor.live.interpreter"): "time_limit",
+    ("zactor.cli", "zactor.cli.parsing"): "flags invocation selection typer_internals",
     ("zactor.cli", "zactor.cli.output"): "log_listing markdown replay_changes",
     ("zactor.cli.backups", "zactor.cli.backups"): "saving",
-    ("zactor.cli.campaigns", "zactor.cli.campaigns"): "changes seeds",
+    ("zactor.cli.campaigns", "zactor.cli.output.campaigns"): "changes",
+    ("zactor.cli.campaigns", "zactor.trials.campaigns"): "seeds",
     ("zactor.cli.commands", "zactor.cli.commands"): "completion doctor key runs top topology why",
-    ("zactor.cli.deploys", "zactor.cli.deploys"): "arguments completing deploying plain_up plan wanted",
-    ("zactor.cli.watch", "zactor.cli.watch"): "files orders",
+    ("zactor.cli.deploys", "zactor.cli.deploys"): "arguments deploying",
+    ("zactor.cli.deploys", "zactor.deploys.planning"): "completing plain_up plan wanted",
+    ("zactor.cli.watch", "zactor.deploys.watch"): "files orders",
     ("zactor.clients", "zactor.clients"): (
         "aio blocking connection node_states run_calls streams subscriptions topology_client tracebacks"
     ),

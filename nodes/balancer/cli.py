@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.common import JsonOption, TimeoutOption, print_json, print_table, say, seconds
 from zactor.cli.output import terminal
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import AskTimeout, Refused
 from zactor.units import format_duration
 

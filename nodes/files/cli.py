@@ -18,7 +18,6 @@ from typing import IO, Annotated, Any, NamedTuple
 
 import typer
 
-from zactor.cli.arguments.flags import Commands
 from zactor.cli.common import (
     FAILED,
     OK,
@@ -31,8 +30,9 @@ from zactor.cli.common import (
     say,
     seconds,
 )
-from zactor.cli.time_limit import time_limit
+from zactor.cli.parsing.flags import Commands
 from zactor.errors import Failure, Refused, UserError
+from zactor.live.interpreter.time_limit import time_limit
 from zactor.storage.atomic import is_no_file
 from zactor.units import format_size
 from zactor.values.texts.text import harmless, readable

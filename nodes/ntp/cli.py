@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import typer
 
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.common import (
     FAILED,
     OK,
@@ -26,6 +25,7 @@ from zactor.cli.common import (
     say,
     write_out,
 )
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
 from zactor.clocks.status import ClockStatus, LastExchange, PtpExchange, SourceStatus, Status
 from zactor.errors import Failure, UserError
 from zactor.message import Message

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import msgspec
 import typer
 
-from zactor.cli.arguments.flags import Commands
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, TopologyOption, say
 from zactor.cli.group_commands import (
     ENTRIES_SHOWN,
@@ -26,6 +25,7 @@ from zactor.cli.group_commands import (
     spellings,
     take_snapshots,
 )
+from zactor.cli.parsing.flags import Commands
 
 from .admin import PaxosAdmin, why_nobody_leads
 from .core import shown

@@ -24,7 +24,7 @@ from tests.cli.transcript import Place
 from tests.docs.pages import page_of
 from tests.support.ports import free_port
 from tests.support.scrape import Scrape
-from zactor.cli.prometheus import exposition
+from zactor.launchers.prometheus import exposition
 
 pytestmark = pytest.mark.costly
 

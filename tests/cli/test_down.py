@@ -59,7 +59,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Running
     monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: False))
     made = Running(tmp_path)
     monkeypatch.setattr("zactor.launchers.control.ask_down", made.ask_down)
-    monkeypatch.setattr("zactor.cli.takeover.end_all", made.end_all)
+    monkeypatch.setattr("zactor.launchers.remote.takeover.end_all", made.end_all)
     monkeypatch.setattr(topology, "DOWN_S", 0.0)
     yield made
     made.home.release()

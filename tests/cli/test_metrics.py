@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cli.transcript import Place
 from tests.support.ports import free_port
-from zactor.cli.prometheus import CONNECTIONS_MAX, LOOPBACK, exposition
+from zactor.launchers.prometheus import CONNECTIONS_MAX, LOOPBACK, exposition
 
 pytestmark = pytest.mark.costly
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.cli.transcript import Place
-from zactor.cli.arguments.selection import RunTimes
 from zactor.cli.commands import logs
+from zactor.cli.parsing.selection import RunTimes
 from zactor.errors import UserError
 from zactor.live.home.folders import Home
 
@@ -106,7 +106,7 @@ def test_a_time_of_day_that_is_about_to_come_is_not_that_of_yesterday(
     run = tmp_path / "runs" / f"{datetime.fromtimestamp(ns_of(began) / 1e9, UTC):%Y%m%d-%H%M%S}-0000"
     write_log(run)
     os.utime(run / "sim.jsonl", ns=(now_ns, now_ns))
-    monkeypatch.setattr("zactor.cli.arguments.selection.time.time_ns", lambda: now_ns)
+    monkeypatch.setattr("zactor.cli.parsing.selection.time.time_ns", lambda: now_ns)
 
     assert RunTimes(run).span(None, until, follows=follows).last_ns == ns_of(meant)
 

@@ -8,7 +8,7 @@ import tomllib
 import pytest
 
 from tests.cli.transcript import Place, forking
-from zactor.cli.system_copies import SYSTEMS, copy_of
+from zactor.topology.plugins.system_copies import SYSTEMS, copy_of
 from zactor.version import VERSION
 
 WORDS = {"NAME": "my-own", "MODULE": "my_own", "ZACTOR": "zactor", "PYTHON": "python", "INSTALL": "pip install"}

@@ -15,10 +15,10 @@ import pytest
 from nodes.kv import cli_lock
 from tests.cli.test_removed import home as home
 from tests.cli.transcript import Place
-from zactor.cli import time_limit
 from zactor.errors import AskTimeout
 from zactor.launchers import control
 from zactor.live.home.folders import Home, Late
+from zactor.live.interpreter import time_limit
 from zactor.system.sockets import reachable
 
 pytestmark = [pytest.mark.costly, pytest.mark.timeout(method="thread")]

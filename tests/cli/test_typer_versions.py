@@ -10,8 +10,8 @@ from typing import Annotated
 import pytest
 import typer
 
-from zactor.cli.arguments import typer_internals
-from zactor.cli.arguments.invocation import read_invocation
+from zactor.cli.parsing import typer_internals
+from zactor.cli.parsing.invocation import read_invocation
 from zactor.errors import UserError
 
 app = typer.Typer()

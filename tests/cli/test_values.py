@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.cli.arguments.message_args import (
+from zactor.cli.parsing.message_args import (
     build_message,
     describe_fields,
     kinds_behind,

@@ -16,8 +16,8 @@ import pytest
 from tests.cli.transcript import TIMEOUT_S, Place, lines_until
 from tests.docs.pages import ROOT
 from tests.support.ports import free_port
-from zactor.cli.watch import files
-from zactor.cli.watch.files import ProjectFiles
+from zactor.deploys.watch import files
+from zactor.deploys.watch.files import ProjectFiles
 from zactor.errors import UserError
 
 pytestmark = pytest.mark.costly

@@ -10,14 +10,15 @@ import pytest
 from tests.launchers.virtual_runs import built, node
 from zactor.cli import apply
 from zactor.cli.common import say
-from zactor.cli.deploys import completing, deploying, partial, plan, returning
+from zactor.cli.deploys import deploying
 from zactor.cli.deploys.deploying import Deploy
-from zactor.cli.deploys.releasing import ReleaseCommand
-from zactor.cli.deploys.wanted import WantedRelease, of_store
 from zactor.deploys.checks import code_check
 from zactor.deploys.checks.code_check import NewCode
 from zactor.deploys.checks.new_code import CodeSurvey
 from zactor.deploys.checks.state_checks import ReturnVerdict
+from zactor.deploys.planning import completing, partial, plan, returning
+from zactor.deploys.planning.releasing import ReleaseCommand
+from zactor.deploys.planning.wanted import WantedRelease, of_store
 from zactor.deploys.releases.gathering import PresentCode
 from zactor.deploys.releases.store import DONE, ReleaseStore
 from zactor.deploys.rollout.changes import NodeChange, differences

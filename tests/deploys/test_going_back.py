@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.common import say
 from zactor.cli.deploys.arguments import home_with_releases
-from zactor.cli.deploys.returning import as_stored, check_leftovers, is_return
-from zactor.cli.deploys.starting import prepare_launch
-from zactor.cli.deploys.wanted import WantedRelease, of_store
+from zactor.deploys.planning.returning import as_stored, check_leftovers, is_return
+from zactor.deploys.planning.starting import prepare_launch
+from zactor.deploys.planning.wanted import WantedRelease, of_store
 from zactor.deploys.releases import dropped
 from zactor.deploys.releases.dropped import consents_of, with_dropped
 from zactor.deploys.releases.gathering import PresentCode

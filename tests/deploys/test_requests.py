@@ -15,16 +15,17 @@ from tests.deploys.test_commands import CHANGED, OLD, Played
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.commands import lifecycle
 from zactor.cli.common import DEADLINE, FAILED, OK, say
-from zactor.cli.deploys import partial, plain, plain_up, plan, releasing
+from zactor.cli.deploys import plain
 from zactor.cli.deploys.arguments import UpFlags
 from zactor.cli.deploys.deploying import change
-from zactor.cli.deploys.starting import prepare_launch
-from zactor.cli.deploys.wanted import WantedRelease
 from zactor.deploys.checks import code_check
 from zactor.deploys.checks.code_check import LayoutVerdict, NewCode
 from zactor.deploys.checks.new_code import CodeSurvey
 from zactor.deploys.checks.state_checks import ReturnVerdict
 from zactor.deploys.code.kept_code import KeptCode, archive_of
+from zactor.deploys.planning import partial, plain_up, plan, releasing
+from zactor.deploys.planning.starting import prepare_launch
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases import dropped
 from zactor.deploys.releases.dropped import with_dropped
 from zactor.deploys.releases.gathering import PresentCode
@@ -68,7 +69,7 @@ class Commands(Played):
         patch.setattr(plain, "hide_overrides", lambda: None)
         for module in (plain, plain_up):
             patch.setattr(module, "new_code", lambda *_given: (self.reloads, ""))
-        patch.setattr("zactor.cli.deploys.wanted.present_code", lambda _topology: self.present)
+        patch.setattr("zactor.deploys.planning.wanted.present_code", lambda _topology: self.present)
         patch.setattr(dropped, "apart", lambda work, *given: work(*given))
         patch.setattr("zactor.topology.instances.kinds_in", lambda *_given: {})
         patch.setattr(lifecycle, "find_running", lambda *_given: (self.home, LOCK))

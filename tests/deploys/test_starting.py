@@ -14,15 +14,15 @@ from msgspec.structs import replace
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.commands import topology as commands
 from zactor.cli.common import say
-from zactor.cli.deploys import returning
 from zactor.cli.deploys.arguments import check_flags, home_with_releases
 from zactor.cli.deploys.listing import release_lines
-from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
-from zactor.cli.deploys.returning import is_return
-from zactor.cli.deploys.starting import after_takeover, check_stored, prepare_launch
-from zactor.cli.deploys.wanted import WantedRelease, of_store
 from zactor.deploys.checks.state_checks import ReturnVerdict
 from zactor.deploys.code.kept_code import KeptCode, archive_of
+from zactor.deploys.planning import returning
+from zactor.deploys.planning.releasing import ReleaseCommand, warn_after_return
+from zactor.deploys.planning.returning import is_return
+from zactor.deploys.planning.starting import after_takeover, check_stored, prepare_launch
+from zactor.deploys.planning.wanted import WantedRelease, of_store
 from zactor.deploys.releases.dropped import with_dropped
 from zactor.deploys.releases.gathering import PresentCode
 from zactor.deploys.releases.running import LaunchRelease, checksum_of_file

@@ -16,10 +16,10 @@ from ruamel.yaml import YAML
 
 import zactor
 from tests.docs.pages import DOCS, page_of
-from zactor.cli.prometheus import exposition
 from zactor.errors import Failure, Refused
 from zactor.kernel.asking.jobs import FAILED
 from zactor.kernel.delivery.mailroom import TAKEN_BACK
+from zactor.launchers.prometheus import exposition
 from zactor.supervision import SECOND_NS, Supervision
 from zactor.values.input.words import typed
 

@@ -14,12 +14,12 @@ import typer
 
 from tests.launchers.test_saves import OLD, home_with, kept
 from tests.launchers.virtual_runs import built, node
-from zactor.cli import takeover
-from zactor.cli.backups import losses, restoring, saving
+from zactor.cli.backups import restoring, saving
 from zactor.errors import UserError
-from zactor.launchers.backup import places
+from zactor.launchers.backup import losses, places
 from zactor.launchers.backup.archive import STATE, note_save, read_save, save_age_s
 from zactor.launchers.backup.forms import check_kinds
+from zactor.launchers.remote import takeover
 from zactor.launchers.remote.engine import HostSurvey
 from zactor.launchers.state.files import StateFiles
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, read_memory, write_memory

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from tests.kubernetes.exported import Project
 from tests.launchers.virtual_runs import built, node
-from zactor.cli.backups import losses, restoring, saving
-from zactor.cli.backups.losses import uncovered
+from zactor.cli.backups import restoring, saving
 from zactor.cli.common import say
 from zactor.deploys.releases.store import DONE, ReleaseStore
 from zactor.errors import UserError
-from zactor.launchers.backup import archive
+from zactor.launchers.backup import archive, losses
+from zactor.launchers.backup.losses import uncovered
 from zactor.launchers.state.files import FoundState, StateFiles, StateSurvey
 from zactor.launchers.state.memory import Record, StateMemory, StatePlace, write_memory
 from zactor.live.home.folders import CLUSTER, Home

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from zactor.cli.prometheus import answering
 from zactor.kubernetes.pod import Pod
+from zactor.launchers.prometheus import answering
 from zactor.live.home.folders import Home
 from zactor.live.monitoring.http import listening, serving
 

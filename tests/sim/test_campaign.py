@@ -8,14 +8,14 @@ import pytest
 
 from tests.sim import stage
 from tests.trials import tanks
-from zactor.cli.campaigns import failures
-from zactor.cli.campaigns.campaign import MANY_SEEDS, Campaign
-from zactor.cli.campaigns.seeds import SeedReport
-from zactor.cli.campaigns.summary import never_seen, summary
 from zactor.cli.main import run as zactor
+from zactor.cli.output.campaigns import failures
+from zactor.cli.output.campaigns.campaign import MANY_SEEDS, Campaign
 from zactor.sim import runner
 from zactor.sim.results.bundle import read_bundle
 from zactor.sim.runner import SeedResult
+from zactor.trials.campaigns.seeds import SeedReport
+from zactor.trials.campaigns.summary import never_seen, summary
 
 pytestmark = pytest.mark.costly
 

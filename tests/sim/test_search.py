@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from tests.protocols.bugs import CORRECT, Case
 from zactor.account.troubles import Trouble
-from zactor.cli.campaigns.summary import summary
 from zactor.cli.main import run as zactor
 from zactor.errors import UserError
 from zactor.sim import runner
@@ -20,6 +19,7 @@ from zactor.sim.search.novelty import Novelty
 from zactor.sim.search.seed import search
 from zactor.sim.search.short_runs import run_short
 from zactor.topology.read import load
+from zactor.trials.campaigns.summary import summary
 from zactor.trials.chaos import schedule_of
 
 pytestmark = pytest.mark.costly

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from zactor.cli.prometheus import exposition
 from zactor.kernel.actors.timing import time_handlers
+from zactor.launchers.prometheus import exposition
 from zactor.testing import Stage
 
 

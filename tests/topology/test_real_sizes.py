@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from zactor import UserError
-from zactor.cli.watch.files import ProjectFiles
+from zactor.deploys.watch.files import ProjectFiles
 from zactor.topology.loading import GivenTopology
 
 pytestmark = pytest.mark.extra

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.trials import tanks
-from zactor.cli.campaigns import failures
 from zactor.cli.main import run as zactor
+from zactor.cli.output.campaigns import failures
 from zactor.sim.results.bundle import read_bundle
 
 pytestmark = pytest.mark.costly

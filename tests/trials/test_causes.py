@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from tests.sim import stage
 from tests.support.user_modules import forgotten_afterwards
 from tests.trials import tanks
-from zactor.cli.arguments.selection import note_of
 from zactor.cli.main import run as zactor
+from zactor.cli.parsing.selection import note_of
 from zactor.sim import runner
 from zactor.topology.read import read
 from zactor.trials import causes

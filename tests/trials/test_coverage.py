@@ -8,10 +8,10 @@ import pytest
 
 from tests.sim import stage
 from tests.trials import tanks
-from zactor.cli.campaigns.summary import CampaignSummary
 from zactor.sim import runner
 from zactor.sim.results.tally import FUNCTIONS_MAX, DigitHistogram, Tally
 from zactor.topology.plugins import registry
+from zactor.trials.campaigns.summary import CampaignSummary
 from zactor.trials.coverage import covering
 
 pytestmark = pytest.mark.costly

@@ -10,8 +10,8 @@ import shlex
 import pytest
 
 from tests.trials import tanks
-from zactor.cli.campaigns import changes
 from zactor.cli.main import run as zactor
+from zactor.cli.output.campaigns import changes
 from zactor.cli.output.change_texts import InputTexts
 from zactor.debug.changes.changes import Change
 from zactor.debug.changes.snapshots import MISSING

@@ -11,8 +11,8 @@ import pytest
 
 from tests.sim import stage
 from tests.trials import tanks
-from zactor.cli.arguments.selection import note_of
 from zactor.cli.main import run
+from zactor.cli.parsing.selection import note_of
 from zactor.sim import runner
 from zactor.topology.model import Topology
 from zactor.topology.read import read

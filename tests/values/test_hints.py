@@ -213,14 +213,14 @@ def test_one_module_reads_the_annotations_of_users():
     files = [path for package in ("zactor", "nodes") for path in (ROOT / package).rglob("*.py")]
 
     assert {str(path.relative_to(ROOT / "zactor")) for path in files if reads.search(path.read_text())} == {
-        "cli/arguments/typer_internals.py",  # it reads those of commands, as typer has just done
+        "cli/parsing/typer_internals.py",  # it reads those of commands, as typer has just done
         "values/types/hints.py",
         "classes/method_messages.py",  # it only writes those of a new class
         "classes/class_line.py",  # it reads only the names of parameters
         "classes/allocation.py",  # it only shows a constructor to `inspect`
         "sim/guards/shared_variables.py",  # it reads only the names that zactor's own classes declare
         "values/types/class_options.py",
-        "cli/arguments/flags.py",
+        "cli/parsing/flags.py",
         "topology/plugins/apart.py",
         "stateful/workflows/agents/steps.py",
     }

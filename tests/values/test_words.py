@@ -20,7 +20,7 @@ import pydantic
 import pytest
 
 from zactor.actor import Actor, on
-from zactor.cli.arguments.message_args import build_message
+from zactor.cli.parsing.message_args import build_message
 from zactor.context import Later
 from zactor.debug.replays.replay import Replay
 from zactor.errors import UserError

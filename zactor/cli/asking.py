@@ -14,9 +14,9 @@ from typing import Any, NamedTuple, TypeVar, cast
 import msgspec
 
 from zactor.actor import Actor, describe
-from zactor.cli.arguments.message_args import not_handled, words_for
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import given_timeout_s
+from zactor.cli.parsing.message_args import not_handled, words_for
 from zactor.clients.addresses import node_of, without_key
 from zactor.errors import (
     ActorStopped,

@@ -21,16 +21,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zactor.cli.common import FAILED, INTERRUPTED, OK, catch_signals, say
-from zactor.cli.prometheus import LOOPBACK, PATH, while_serving
-from zactor.cli.takeover import OrphanedRun
-from zactor.cli.time_limit import SPARE_S
 from zactor.deploys.releases.running import LaunchRelease
 from zactor.deploys.rollout.changes import NodeChange
 from zactor.errors import UserError
 from zactor.launchers.forkserver import ForkServer
 from zactor.launchers.launcher import Launcher, occupied
 from zactor.launchers.processes import StartFailed
+from zactor.launchers.prometheus import LOOPBACK, PATH, while_serving
 from zactor.launchers.remote.engine import ALONE_S
+from zactor.launchers.remote.takeover import OrphanedRun
 from zactor.launchers.run import Run
 from zactor.launchers.state.memory import NO_CONSENT, Consent
 from zactor.launchers.systemd import notify
@@ -40,6 +39,7 @@ from zactor.live.home.folders import Home, command_name
 from zactor.live.interpreter.arguments import taken_arguments
 from zactor.live.interpreter.breakpoints import go_on_at_breakpoints
 from zactor.live.interpreter.commandline import hide_overrides
+from zactor.live.interpreter.time_limit import SPARE_S
 from zactor.live.loop import NodeLoop
 from zactor.live.output import stdout
 from zactor.live.process import calm_allocator

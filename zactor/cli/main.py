@@ -25,8 +25,8 @@ from typing import Any, NoReturn
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from zactor.cli.arguments.typer_internals import command_of
 from zactor.cli.hash_seed import fix_hash_seed
+from zactor.cli.parsing.typer_internals import command_of
 from zactor.errors import AskTimeout, Refused, UserError, ZactorError
 from zactor.live.interpreter.arguments import take_arguments
 from zactor.live.interpreter.collector import uncollected
@@ -296,7 +296,7 @@ def run(arguments: list[str]) -> int:
         _to_cluster(arguments)
         code = _invoke(arguments)
     except typer.TyperException as problem:
-        from zactor.cli.arguments.usage_errors import usage_error
+        from zactor.cli.parsing.usage_errors import usage_error
 
         sys.stderr.write(f"{harmless(usage_error(problem))}\n")
         return USAGE
@@ -349,8 +349,8 @@ def _has_folder() -> bool:
 
 def _invoke(arguments: list[str]) -> object:
     """Warn of flags that have no effect, call the command, and return its result."""
-    from zactor.cli.arguments.invocation import CURRENT, read_invocation
     from zactor.cli.common import say
+    from zactor.cli.parsing.invocation import CURRENT, read_invocation
     from zactor.live.home.folders import command_name
 
     root = _command_of(app)

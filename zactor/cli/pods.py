@@ -64,12 +64,12 @@ def _reads_input(words: list[str]) -> bool:
 
 def run_launcher(file: Path) -> None:
     """Run the launcher of a topology's pods, with its status port, until SIGTERM."""
-    from zactor.cli.prometheus import LOOPBACK, answering
     from zactor.kubernetes.inside import inside
     from zactor.kubernetes.launcher import launch
     from zactor.kubernetes.layout import STATUS_PORT
     from zactor.kubernetes.saves import SaveJobs
     from zactor.launchers.launcher import occupied
+    from zactor.launchers.prometheus import LOOPBACK, answering
     from zactor.live.monitoring.http import listening, serving
 
     given = inside(file)

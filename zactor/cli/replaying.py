@@ -14,10 +14,10 @@ from typing import Any, Protocol
 import msgspec
 
 from zactor.actor import Actor
-from zactor.cli.arguments.message_args import with_fields
-from zactor.cli.arguments.selection import note_of
 from zactor.cli.commands.runs import recordings_of
 from zactor.cli.common import DIFFERS, FAILED, OK, print_json, say
+from zactor.cli.parsing.message_args import with_fields
+from zactor.cli.parsing.selection import note_of
 from zactor.cli.replaycode import Project, instances_of
 from zactor.debug.replays.alone import OnLog
 from zactor.debug.replays.log_fields import FieldReport, LogFieldComparison

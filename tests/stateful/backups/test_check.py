@@ -18,13 +18,13 @@ from tests.launchers.keeping import operating
 from tests.launchers.virtual_runs import built
 from tests.support.user_modules import forgotten_afterwards
 from zactor.cli.backups.checking import check_save
-from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.backups.saving import save_state
 from zactor.cli.commands.save import restore, save
 from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import read_save
 from zactor.launchers.backup.forms import given_save
+from zactor.launchers.backup.purges import purges_in_later_save
 from zactor.live.home.folders import Home
 from zactor.stateful.checks.trial import try_return
 from zactor.stateful.erasing.purge_list import listed_purge

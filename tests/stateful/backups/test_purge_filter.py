@@ -10,10 +10,10 @@ import pytest
 from tests.launchers.virtual_runs import built, node
 from tests.stateful.entities.memory import memory_placement
 from zactor import GetResult, Keyed, Message, Workflow
-from zactor.cli.backups import purges
 from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.kernel.addresses import Sharding, slot_of
+from zactor.launchers.backup import purges
 from zactor.launchers.state.files import FoundState, StateSurvey
 from zactor.message import encode
 from zactor.stateful.entities import rows, runtime

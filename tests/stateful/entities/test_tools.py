@@ -275,7 +275,7 @@ def test_a_parked_message_is_listed_explained_and_dropped(shop: Served, client: 
 
 
 def test_ps_and_metrics_count_entities_and_name_no_key(shop: Served, client: Client) -> None:
-    from zactor.cli.prometheus import exposition
+    from zactor.launchers.prometheus import exposition
 
     client.ask("carts:private", Remind(seconds=3600))
     stored = len(list(client.keys("carts")))

@@ -13,7 +13,7 @@ import pytest
 from nodes.hello import Greet
 from tests.live.running import Launched, eventually, zactor
 from zactor import Client, NotRunning
-from zactor.cli.prometheus import exposition
+from zactor.launchers.prometheus import exposition
 
 pytestmark = [pytest.mark.live, pytest.mark.costly]
 

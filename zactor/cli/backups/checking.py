@@ -7,8 +7,6 @@ from pathlib import Path
 
 import typer
 
-from zactor.cli.backups.losses import doubt_of_older_save, say_origin, uncovered, with_known_state
-from zactor.cli.backups.purges import purges_in_later_save
 from zactor.cli.common import DEFAULT_FILE, FAILED, say
 from zactor.deploys.checks.state_checks import SaveVerdict, state_checks
 from zactor.deploys.releases.dropped import with_consents
@@ -16,6 +14,8 @@ from zactor.deploys.rollout.changes import listing
 from zactor.errors import UserError
 from zactor.launchers.backup.archive import STATE, SavedFile, SaveHead, content_of, counted, read_save
 from zactor.launchers.backup.forms import check_kinds, given_save, has_shards, sharded_saves
+from zactor.launchers.backup.losses import doubt_of_older_save, say_origin, uncovered, with_known_state
+from zactor.launchers.backup.purges import purges_in_later_save
 from zactor.launchers.backup.verifying import StateVerifier
 from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.topology.model import Topology, node_name

@@ -12,17 +12,17 @@ from pathlib import Path
 import msgspec
 import typer
 
-from zactor.cli.backups.losses import check_losses
-from zactor.cli.backups.purges import all_purges, purges_in_later_save, purges_of_real_state
 from zactor.cli.commands.topology import confirm_removal
 from zactor.cli.common import DEFAULT_FILE, say
-from zactor.cli.takeover import free_hosts
 from zactor.deploys.releases.dropped import consents_of
 from zactor.deploys.releases.store import FAILED, ReleaseStore, is_same, release_before
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, counted, kinds_of, moment_of, read_save
 from zactor.launchers.backup.forms import GivenSave, check_kinds, given_save, has_shards, memory_of, sharded_saves
 from zactor.launchers.backup.hold import can_be_held, is_held, note_hold
+from zactor.launchers.backup.losses import check_losses
+from zactor.launchers.backup.purges import all_purges, purges_in_later_save, purges_of_real_state
 from zactor.launchers.backup.transfer import ReplaceableState, places_of, targets
+from zactor.launchers.remote.takeover import free_hosts
 from zactor.launchers.state.memory import forget, write_memory
 from zactor.live.home.folders import CLUSTER, Home, command_name, home_of, make_folder
 from zactor.storage.atomic import write_whole

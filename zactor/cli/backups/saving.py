@@ -14,7 +14,6 @@ import typer
 from msgspec.structs import replace
 
 from zactor.cli.common import FAILED, say
-from zactor.cli.takeover import free_hosts, instances_in
 from zactor.deploys.releases.dropped import consents_of
 from zactor.deploys.releases.store import ReleaseStore
 from zactor.deploys.rollout.changes import listing
@@ -27,6 +26,7 @@ from zactor.launchers.backup.tarstream import TarSaveWriter
 from zactor.launchers.backup.transfer import Source, sources
 from zactor.launchers.backup.verifying import StateVerifier
 from zactor.launchers.control import IsThere, with_image
+from zactor.launchers.remote.takeover import free_hosts, instances_in
 from zactor.launchers.state.files import states_in
 from zactor.launchers.state.memory import StateMemory, read_memory
 from zactor.live.home.folders import CLUSTER, Home

@@ -9,8 +9,6 @@ from typing import Annotated, Literal
 
 import typer
 
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.arguments.message_args import ExactOption
 from zactor.cli.asking import NodeAsker
 from zactor.cli.client import TopologyClient, with_client
 from zactor.cli.common import (
@@ -18,6 +16,8 @@ from zactor.cli.common import (
     TimeoutOption,
     seconds,
 )
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.parsing.message_args import ExactOption
 from zactor.kernel.queries.descriptions import ShownAnswer
 
 app = Commands()

@@ -11,7 +11,6 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.campaigns.unexplained import SHOWN_MAX, count_line, trouble_lines, verdict_text
 from zactor.cli.common import (
     DEFAULT_FILE,
     FAILED,
@@ -35,6 +34,7 @@ from zactor.sim import runner
 from zactor.sim.results.seen import UNEXPLAINED
 from zactor.topology.model import Topology, check_runs_live
 from zactor.topology.plugins.apart import quietly
+from zactor.trials.campaigns.unexplained import SHOWN_MAX, count_line, trouble_lines, verdict_text
 from zactor.trials.chaos import ChaosResult, ChaosTrial, on_a_copy
 from zactor.values.texts.text import Say, shown
 

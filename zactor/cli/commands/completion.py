@@ -15,7 +15,7 @@ from typing import Annotated, Any, NamedTuple
 
 import typer
 
-from zactor.cli.arguments.typer_internals import is_option
+from zactor.cli.parsing.typer_internals import is_option
 from zactor.errors import UserError
 
 app = typer.Typer()
@@ -228,7 +228,7 @@ def _patterns(line: CompletionLine) -> list[str]:
 def _messages_of(line: CompletionLine) -> Mapping[str, Any]:
     import asyncio
 
-    from zactor.cli.arguments.message_args import messages_of
+    from zactor.cli.parsing.message_args import messages_of
     from zactor.kernel.queries.descriptions import described
     from zactor.topology.plugins.apart import ForeignCode, only_shipped
 

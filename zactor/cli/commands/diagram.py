@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.arguments.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.cli.commands.trace import number_of, root_of
 from zactor.cli.common import (
     DirOption,
@@ -22,6 +21,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.output import terminal
 from zactor.cli.output.waterfall import screen_columns
+from zactor.cli.parsing.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.debug.request.folding import folded
 from zactor.debug.request.reading import read_request
 from zactor.debug.request.sentences import folds_text

@@ -7,8 +7,8 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.arguments.run_args import need_numpy, place_of, read_run
 from zactor.cli.common import DIFFERS, OK, DirOption, JsonOption, TopologyOption, print_json
+from zactor.cli.parsing.run_args import need_numpy, place_of, read_run
 from zactor.values.texts.text import harmless
 
 app = typer.Typer()

@@ -17,7 +17,6 @@ import typer
 from ruamel.yaml import YAML
 from ruamel.yaml.error import YAMLError
 
-from zactor.cli.arguments.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.cli.commands.topology import FileArgument
 from zactor.cli.common import (
     DEFAULT_FILE,
@@ -36,11 +35,12 @@ from zactor.cli.common import (
     say,
     seconds,
 )
-from zactor.cli.exportfiles import OBJECT_KINDS, ManifestFiles, advice_on_leftovers, names_of, write_all
+from zactor.cli.parsing.run_args import need_numpy, place_of, read_run, times_of, write_pieces
 from zactor.deploys.checks.state_checks import state_checks
 from zactor.deploys.rollout.changes import is_named
 from zactor.errors import UserError
 from zactor.kubernetes.checks import advice_on_image, going_instances, of_quorums, problems, why_not_drained
+from zactor.kubernetes.exportfiles import OBJECT_KINDS, ManifestFiles, advice_on_leftovers, names_of, write_all
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
 from zactor.kubernetes.layout import LAUNCHER, name_of

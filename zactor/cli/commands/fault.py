@@ -8,13 +8,13 @@ from typing import Annotated
 import typer
 
 from zactor.cli.apply import ask_launcher_of, exit_code, print_outcome
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.commands.lifecycle import NodesArgument
 from zactor.cli.common import TimeoutOption, find_running, seconds
-from zactor.cli.time_limit import time_limit
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
 from zactor.launchers.control import FaultRequest, Heal
 from zactor.live.faults import Kind
+from zactor.live.interpreter.time_limit import time_limit
 from zactor.units import parse_duration
 
 app = Commands()

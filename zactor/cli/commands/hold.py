@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator
 import typer
 
 from zactor.cli.apply import ask_launcher_of, exit_code, print_outcome
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import (
     DEFAULT_TIMEOUT,
@@ -26,6 +25,7 @@ from zactor.cli.common import (
     seconds,
     with_stops,
 )
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import Failure, UserError
 from zactor.launchers.backup.hold import DUE_WORK, ON_HOLD, DueWork, is_held
 from zactor.launchers.control import ReleaseHold

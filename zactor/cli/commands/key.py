@@ -13,7 +13,6 @@ from typing import Annotated, NamedTuple, get_args
 import msgspec
 import typer
 
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.commands.topology import stopped_topology
 from zactor.cli.common import (
     FAILED,
@@ -26,6 +25,7 @@ from zactor.cli.common import (
     print_table,
     say,
 )
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
 from zactor.kernel.connections.rights import RIGHTS, Right, Rights
 from zactor.launchers.control import Admit, RevokeRequest, ask_launcher
@@ -353,7 +353,7 @@ def _nodes(topology: Topology, patterns: list[str]) -> tuple[str, ...]:
 
 def _behind(topology: Topology, rights: Rights) -> dict[str, dict[str, tuple[str, ...]]]:
     """Return the kinds to which a client's nodes forward messages, so that `ask` with the key knows their messages."""
-    from zactor.cli.arguments.message_args import kinds_behind
+    from zactor.cli.parsing.message_args import kinds_behind
     from zactor.topology.instances import kinds_in
 
     kinds_in(topology.processes)

@@ -11,8 +11,8 @@ import msgspec
 import typer
 
 from zactor.actor import Actor, ActorLink, describe
-from zactor.cli.arguments.message_args import describe_fields
 from zactor.cli.common import JsonOption, OutputOption, print_json, print_table, say, write_out
+from zactor.cli.parsing.message_args import describe_fields
 from zactor.topology.plugins import registry
 from zactor.topology.plugins.apart import apart
 from zactor.values.input.words import plain, to_json, type_name, written

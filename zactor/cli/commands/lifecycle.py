@@ -11,7 +11,6 @@ import typer
 from msgspec.structs import replace
 
 from zactor.cli.apply import ask_launcher_of, exit_code, print_outcome
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
 from zactor.cli.common import (
     DEFAULT_TIMEOUT,
     StopTimeoutOption,
@@ -22,16 +21,16 @@ from zactor.cli.common import (
     seconds,
     with_stops,
 )
-from zactor.cli.deploys.partial import for_nodes
-from zactor.cli.deploys.plan import RESTART, RESTART_CHANGED, START, PlannedChange
-from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
-from zactor.cli.deploys.wanted import WantedRelease
 from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
-from zactor.cli.time_limit import time_limit
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
 from zactor.clients.addresses import node_of
 from zactor.deploys.checks.deploy_steps import DeployStep
 from zactor.deploys.checks.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, how_to_load, survey_code
 from zactor.deploys.code import kept_code
+from zactor.deploys.planning.partial import for_nodes
+from zactor.deploys.planning.plan import RESTART, RESTART_CHANGED, START, PlannedChange
+from zactor.deploys.planning.releasing import ReleaseCommand, warn_after_return
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases.gathering import PresentCode, present_code
 from zactor.deploys.rollout.changes import NodeChange, listing
 from zactor.errors import Refused, UserError
@@ -39,6 +38,7 @@ from zactor.launchers.backup.hold import check_not_held
 from zactor.launchers.control import Nodes, Verb, chosen
 from zactor.launchers.process_state import RequestOutcome
 from zactor.live.home.folders import Home, LockFile, command_name
+from zactor.live.interpreter.time_limit import time_limit
 from zactor.topology.model import Process, Topology
 from zactor.topology.placement import is_inline
 from zactor.topology.plugins.apart import apart

@@ -17,7 +17,6 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zactor.cli.arguments.selection import RunTimes, TimeSpan, warn_of_unknown_node
 from zactor.cli.commands.runs import fetch_hosts, home_and_run
 from zactor.cli.common import (
     DirOption,
@@ -32,6 +31,7 @@ from zactor.cli.common import (
 )
 from zactor.cli.output.gaps import say_holes, say_missed, say_starts
 from zactor.cli.output.terminal import has_colours
+from zactor.cli.parsing.selection import RunTimes, TimeSpan, warn_of_unknown_node
 from zactor.debug.runs.coverage import log_starts
 from zactor.errors import UserError
 from zactor.kernel.events import LEVELS

@@ -17,14 +17,14 @@ import typer
 from zactor.cli.common import DEFAULT_FILE, LOAD_S_MAX, HttpOption, say, write_file
 from zactor.cli.examples import example_files
 from zactor.cli.main import stand_ins
-from zactor.cli.system_copies import SYSTEMS, copy_of, fill
-from zactor.cli.time_limit import time_limit
 from zactor.errors import UserError
 from zactor.live.home.folders import command_name
+from zactor.live.interpreter.time_limit import time_limit
 from zactor.topology.model import file_and_class
 from zactor.topology.plugins import registry
 from zactor.topology.plugins.apart import apart
 from zactor.topology.plugins.libraries import LIBRARIES, installer, lack_of
+from zactor.topology.plugins.system_copies import SYSTEMS, copy_of, fill
 from zactor.values.texts.text import did_you_mean, shown
 
 app = typer.Typer()

@@ -15,11 +15,11 @@ import msgspec
 import typer
 
 from zactor.cli import hash_seed
-from zactor.cli.arguments.selection import note_of
 from zactor.cli.commands.logs import show_event
 from zactor.cli.commands.runs import recordings_of, run_folder, trace_command
 from zactor.cli.common import FAILED, OK, DirOption, JsonOption, RunOption, TopologyOption, say
 from zactor.cli.output.replay_changes import ChangeReport, ChangesWanted
+from zactor.cli.parsing.selection import note_of
 from zactor.cli.replay_crashes import crashes_in, is_fatal, say_crash
 from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.replaying import (

@@ -13,8 +13,6 @@ from typing import Annotated
 import msgspec
 import typer
 
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.arguments.selection import began_ns
 from zactor.cli.common import (
     DEFAULT_FILE,
     DirOption,
@@ -27,6 +25,8 @@ from zactor.cli.common import (
     print_table,
     say,
 )
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.parsing.selection import began_ns
 from zactor.errors import UserError
 from zactor.live.home.folders import REMOVED, Home, NotRunning, command_name
 from zactor.recording.file import read

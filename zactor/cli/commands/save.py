@@ -12,12 +12,12 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.arguments.invocation import CURRENT
 from zactor.cli.backups.checking import check_save
 from zactor.cli.backups.restoring import restore_state
 from zactor.cli.backups.saving import save_state
 from zactor.cli.commands.topology import stopped_topology
 from zactor.cli.common import DEFAULT_FILE, DirOption, TopologyOption, find_running, home_for, say
+from zactor.cli.parsing.invocation import CURRENT
 from zactor.deploys.releases.store import ReleaseStore
 from zactor.errors import UserError
 from zactor.launchers.backup import places

@@ -1,6 +1,6 @@
 """`sim`: simulates a topology under faults, once for each seed, and keeps each failure as a bundle.
 
-This file reads the arguments, and has the loop over the seeds. `zactor/cli/campaigns` has the parts.
+This file reads the arguments, and has the loop over the seeds. `trials/campaigns` has the parts.
 """
 
 from __future__ import annotations
@@ -17,11 +17,6 @@ from typing import Annotated
 import typer
 
 from zactor.cli import hash_seed
-from zactor.cli.campaigns.campaign import Campaign
-from zactor.cli.campaigns.changes import print_log_with_changes
-from zactor.cli.campaigns.failures import run_again
-from zactor.cli.campaigns.progress import clear_progress, show_progress
-from zactor.cli.campaigns.seeds import SeedOptions, SeedReport, in_this_process, in_workers
 from zactor.cli.common import (
     DEFAULT_FILE,
     INTERRUPTED,
@@ -35,6 +30,10 @@ from zactor.cli.common import (
     seconds,
     with_notices_said,
 )
+from zactor.cli.output.campaigns.campaign import Campaign
+from zactor.cli.output.campaigns.changes import print_log_with_changes
+from zactor.cli.output.campaigns.failures import run_again
+from zactor.cli.output.campaigns.progress import clear_progress, show_progress
 from zactor.cli.output.sim_log import printing_log
 from zactor.errors import UserError
 from zactor.logs import capture
@@ -45,6 +44,7 @@ from zactor.system.own_process import usable_cores
 from zactor.topology.environment import shared
 from zactor.topology.model import Topology
 from zactor.topology.plugins.apart import quietly
+from zactor.trials.campaigns.seeds import SeedOptions, SeedReport, in_this_process, in_workers
 from zactor.values.texts.phrases import counted
 
 app = typer.Typer()

@@ -45,7 +45,6 @@ from zactor.cli.common import (
     with_stops,
     write_out,
 )
-from zactor.cli.time_limit import left_s, time_limit
 from zactor.errors import UserError
 from zactor.live.home.discovery import require_files, running, where_rehearsal_is
 from zactor.live.home.folders import (
@@ -59,6 +58,7 @@ from zactor.live.home.folders import (
     make_folder,
 )
 from zactor.live.interpreter.collector import uncollected
+from zactor.live.interpreter.time_limit import left_s, time_limit
 from zactor.system.support import CAN_FORK, require_hosts
 from zactor.topology.diagnostics import Diagnostic
 from zactor.topology.graph import FORMATS
@@ -68,8 +68,8 @@ from zactor.values.texts.text import shown
 
 if TYPE_CHECKING:
     from zactor.cli.deploys.arguments import UpFlags
-    from zactor.cli.deploys.wanted import WantedRelease
     from zactor.cli.watch.watcher import ProjectWatcher
+    from zactor.deploys.planning.wanted import WantedRelease
 
 app = typer.Typer()
 
@@ -171,8 +171,8 @@ def up(
         return
     with uncollected():
         from zactor.cli.deploys import arguments
-        from zactor.cli.deploys.wanted import of_store
         from zactor.cli.launch import part, run_up
+        from zactor.deploys.planning.wanted import of_store
         from zactor.launchers.forkserver import ForkServer
         from zactor.launchers.state.memory import Consent
 
@@ -223,8 +223,8 @@ def up(
     lock = home.running()
     watcher = None
     if watch:
-        from zactor.cli.watch.orders import ReloadOrder
         from zactor.cli.watch.watcher import ProjectWatcher
+        from zactor.deploys.watch.orders import ReloadOrder
 
         order = ReloadOrder(str(file), home.name, str(home.folder), tuple(set_ or ()), record, timeout, http_port=http)
         watcher = ProjectWatcher(order, wanted.topology, began_ns, is_quiet=quiet)
@@ -244,8 +244,8 @@ def up(
 
 def _take_over(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[..., int]) -> int:
     """Carry out `up --take`, and return the exit code."""
-    from zactor.cli.deploys.starting import after_takeover, check_stored, prepare_launch
-    from zactor.cli.takeover import find_left
+    from zactor.deploys.planning.starting import after_takeover, check_stored, prepare_launch
+    from zactor.launchers.remote.takeover import find_left
 
     release = prepare_launch(home, wanted, flags.dropped, flags.consent, say)
     topology = wanted.topology
@@ -263,8 +263,8 @@ def _take_over(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callab
 
 def _start(wanted: WantedRelease, home: Home, flags: UpFlags, launch: Callable[..., int]) -> int:
     """Carry out `up` for a topology that is down, and return the exit code."""
-    from zactor.cli.deploys.starting import check_stored, prepare_launch
-    from zactor.cli.prometheus import bound
+    from zactor.deploys.planning.starting import check_stored, prepare_launch
+    from zactor.launchers.prometheus import bound
 
     release = prepare_launch(home, wanted, flags.dropped, flags.consent, say)
     topology = wanted.topology
@@ -400,7 +400,7 @@ def _with_hosts(home: Home, lock: LockFile) -> Topology | None:
 
 def _end_on_hosts(topology: Topology, home: Home, lock: LockFile, delete_state: bool) -> None:
     """Stop a topology on all its hosts, even without its launcher. A living launcher learns that it was replaced."""
-    from zactor.cli.takeover import end_all
+    from zactor.launchers.remote.takeover import end_all
     from zactor.launchers.state.memory import forget
 
     away = end_all(topology, home, say, forget=delete_state)

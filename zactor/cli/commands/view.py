@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.arguments.run_args import need_numpy, place_of, times_of, write_pieces
 from zactor.cli.commands.runs import fetch_hosts, running_home
 from zactor.cli.common import INTERRUPTED, OK, SinceOption, UntilOption, catch_signals, say
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.parsing.run_args import need_numpy, place_of, times_of, write_pieces
 from zactor.errors import UserError, ZactorError
 from zactor.live.home.folders import Home, command_name
 from zactor.system.machine import has_screen

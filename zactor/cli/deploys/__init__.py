@@ -1,1 +1,1 @@
-"""Releases in the commands `up`, `restart`, `start`, `runs` and `ps`. `zactor/deploys/README.md` has the design."""
+"""The commands that change a topology: they read the flags, follow `zactor.deploys.planning`, and print."""

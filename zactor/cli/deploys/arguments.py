@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from zactor.cli.common import DEFAULT_FILE, STANDARD, find_running, given_file, home_of_file, is_given, loaded
-from zactor.cli.deploys.returning import check_field_names
-from zactor.cli.deploys.wanted import WantedRelease
-from zactor.cli.time_limit import time_limit
 from zactor.deploys.code import kept_code
+from zactor.deploys.planning.returning import check_field_names
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases.gathering import QUIET_NS, present_code
 from zactor.deploys.releases.running import checksum_of_file
 from zactor.deploys.releases.store import ACCEPTED, FOLDER, ReleaseStore
 from zactor.errors import UserError
 from zactor.launchers.state.memory import Consent
 from zactor.live.home.folders import Home, NotRunning, chosen_folder, file_of, home_of
+from zactor.live.interpreter.time_limit import time_limit
 from zactor.topology.model import Topology, file_and_class, with_code
 from zactor.topology.placement import is_inline
 from zactor.values.texts.text import shown

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from zactor.cli import apply
 from zactor.cli.common import OK, say
-from zactor.cli.deploys.plain_up import UpPlan, check_up, plan_up
-from zactor.cli.deploys.releasing import ReleaseCommand
-from zactor.cli.deploys.wanted import WantedRelease
 from zactor.deploys.checks.new_code import new_code, survey_code
 from zactor.deploys.code import kept_code
+from zactor.deploys.planning.plain_up import UpPlan, check_up, plan_up
+from zactor.deploys.planning.releasing import ReleaseCommand
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.rollout.changes import NodeChange, new
 from zactor.launchers.control import Apply, ChangePlan, Nodes
 from zactor.launchers.process_state import RequestOutcome

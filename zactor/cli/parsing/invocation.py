@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 import typer
 
-from zactor.cli.arguments.typer_internals import is_option, parse_words, takes_path
+from zactor.cli.parsing.typer_internals import is_option, parse_words, takes_path
 from zactor.errors import UserError
 from zactor.values.secrets.urls import is_url, masked
 

@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zactor.cli.arguments.selection import RunTimes, TimeSpan
 from zactor.cli.commands.runs import home_and_run, running_home
 from zactor.cli.common import STANDARD, given_file, say, write_file
+from zactor.cli.parsing.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
 from zactor.live.home.folders import FILE_SUFFIXES, Home
 from zactor.topology.model import file_and_class
@@ -58,10 +58,10 @@ def place_of(word: str, topology: str | None, folder: Path | None) -> tuple[Home
 
 def _of_bundle(path: Path, folder: Path | None, text: str | None = None) -> Path:
     """Return the folder with the recordings of a bundle. If the folder is missing, simulate the bundle again."""
-    from zactor.cli.campaigns.bundles import bundles_of
     from zactor.debug.runs.sim_info import FILE
     from zactor.sim import runner
     from zactor.sim.results.bundle import read_bundle
+    from zactor.trials.campaigns.bundles import bundles_of
     from zactor.trials.recorded_sim import note_place, run_recorded
 
     bundle = read_bundle(path, text)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import typer
 
-from zactor.cli.arguments.typer_internals import is_option, unknown_flag
+from zactor.cli.parsing.typer_internals import is_option, unknown_flag
 from zactor.values.secrets.urls import masked
 from zactor.values.texts.text import did_you_mean
 

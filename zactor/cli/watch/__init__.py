@@ -1,1 +1,1 @@
-"""`up --watch`: `files.py` detects saves, `watcher.py` starts a process for each, and `reload.py` is that process."""
+"""`up --watch`: `watcher.py` starts a process for each save, and `reload.py` is that process."""

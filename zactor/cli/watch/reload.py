@@ -20,10 +20,10 @@ from zactor.cli.commands.topology import check_file_on_hosts
 from zactor.cli.common import DEFAULT_TIMEOUT, OK, given_file, recorded, say, seconds, with_stops
 from zactor.cli.deploys.arguments import of_files
 from zactor.cli.deploys.deploying import Deploy
-from zactor.cli.deploys.releasing import ReleaseCommand
-from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
 from zactor.deploys.checks.new_code import remove_bytecode, survey_code
 from zactor.deploys.checks.state_checks import state_checks
+from zactor.deploys.planning.releasing import ReleaseCommand
+from zactor.deploys.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
 from zactor.errors import Refused, UserError, ZactorError
 from zactor.live.home.folders import Home, NotRunning
 from zactor.live.interpreter.exit import end_after

@@ -17,9 +17,9 @@ import msgspec
 
 from zactor.cli.common import FAILED, OK
 from zactor.cli.launch import announce, terminal_of
-from zactor.cli.watch.files import ProjectFiles
-from zactor.cli.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
 from zactor.deploys.rollout.changes import listing
+from zactor.deploys.watch.files import ProjectFiles
+from zactor.deploys.watch.orders import REPORT_MARK, ReloadOrder, ReloadReport
 from zactor.errors import UserError
 from zactor.live.home.folders import Home
 from zactor.topology.model import Topology

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from zactor.cli.deploys.releasing import ReleaseCommand
-from zactor.cli.deploys.returning import check_leftovers
-from zactor.cli.deploys.wanted import WantedRelease
 from zactor.deploys.checks.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, survey_code
+from zactor.deploys.planning.releasing import ReleaseCommand
+from zactor.deploys.planning.returning import check_leftovers
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases.dropped import with_dropped
 from zactor.deploys.rollout.changes import listing
 from zactor.errors import Refused, UserError

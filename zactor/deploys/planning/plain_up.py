@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from zactor.cli.deploys.partial import for_changes, without_code
-from zactor.cli.deploys.plan import UP, PlannedChange
-from zactor.cli.deploys.releasing import ReleaseCommand, warn_after_return
-from zactor.cli.deploys.wanted import WantedRelease
 from zactor.deploys.checks.new_code import CodeSurvey, new_code, survey_code
+from zactor.deploys.planning.partial import for_changes, without_code
+from zactor.deploys.planning.plan import UP, PlannedChange
+from zactor.deploys.planning.releasing import ReleaseCommand, warn_after_return
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.rollout.changes import NodeChange
 from zactor.launchers.control import ChangePlan
 from zactor.launchers.state.memory import Consent

@@ -11,15 +11,15 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from zactor.cli.deploys.releasing import ReleaseCommand
-from zactor.cli.deploys.returning import as_stored, check_return, is_return
-from zactor.cli.deploys.wanted import WantedRelease
 from zactor.deploys.checks import code_check
 from zactor.deploys.checks.code_check import NewCode
 from zactor.deploys.checks.deploy_steps import DeployStep, UnknownMessage, steps_of
 from zactor.deploys.checks.late_modules import late_syntax_errors, removed_modules
 from zactor.deploys.checks.new_code import CodeSurvey, changed_paths, remove_bytecode, syntax_errors
 from zactor.deploys.checks.state_checks import state_checks
+from zactor.deploys.planning.releasing import ReleaseCommand
+from zactor.deploys.planning.returning import as_stored, check_return, is_return
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.rollout.changes import NodeChange, chosen, is_named, listing
 from zactor.errors import Refused, UserError
 from zactor.launchers.process_state import RequestOutcome

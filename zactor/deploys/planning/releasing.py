@@ -5,8 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterator
 
-from zactor.cli.deploys.wanted import WantedRelease
-from zactor.cli.time_limit import if_late
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases.kept_topology import changed_secrets
 from zactor.deploys.releases.running import writing
 from zactor.deploys.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, way_on
@@ -15,6 +14,7 @@ from zactor.errors import UserError
 from zactor.launchers.control import UseCode, ask_launcher
 from zactor.launchers.process_state import RequestOutcome
 from zactor.live.home.folders import Home, LockFile
+from zactor.live.interpreter.time_limit import if_late
 from zactor.topology.model import Topology, keeps_code
 from zactor.values.texts.text import Say
 

@@ -9,8 +9,8 @@ from fnmatch import fnmatchcase
 
 from msgspec.structs import replace
 
-from zactor.cli.deploys.wanted import WantedRelease, known_instances
 from zactor.deploys.checks.state_checks import ReturnVerdict, state_checks
+from zactor.deploys.planning.wanted import WantedRelease, known_instances
 from zactor.deploys.releases.store import DONE, ReleaseStore
 from zactor.deploys.rollout.changes import is_named
 from zactor.errors import Refused, UserError

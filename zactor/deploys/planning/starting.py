@@ -6,15 +6,15 @@ from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
-from zactor.cli.deploys.partial import without_code
-from zactor.cli.deploys.releasing import warn_after_return
-from zactor.cli.deploys.returning import (
+from zactor.deploys.planning.partial import without_code
+from zactor.deploys.planning.releasing import warn_after_return
+from zactor.deploys.planning.returning import (
     as_stored,
     check_leftovers,
     check_return,
     is_return,
 )
-from zactor.cli.deploys.wanted import WantedRelease
+from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases.dropped import with_dropped, with_dropped_of
 from zactor.deploys.releases.gathering import PresentCode, present_code
 from zactor.deploys.releases.kept_topology import changed_secrets

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import deque
 from pathlib import Path
 
-from zactor.cli.backups.losses import are_unrelated
 from zactor.deploys.rollout.changes import listing
 from zactor.errors import Corrupt, UserError
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, SaveHead, content_of, read_save
 from zactor.launchers.backup.forms import PurgeLists, has_shards, sharded_saves
+from zactor.launchers.backup.losses import are_unrelated
 from zactor.launchers.state.files import StateSurvey, states_in
 from zactor.live.home.folders import Home
 from zactor.topology.model import Topology, node_name

@@ -6,9 +6,9 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.arguments.flags import ONLY, TopologyFlags
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import TimeoutOption, say, seconds
+from zactor.cli.parsing.flags import ONLY, TopologyFlags
 from zactor.errors import UserError
 from zactor.message import Message
 from zactor.replication.members.resizing import MayGo, ResizeVerdict, Welcome

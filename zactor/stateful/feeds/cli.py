@@ -9,9 +9,9 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.arguments.flags import ONLY, TopologyFlags
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.common import JsonOption, seconds, to_json
+from zactor.cli.parsing.flags import ONLY, TopologyFlags
 from zactor.stateful.feeds.client import feed_pages
 from zactor.stateful.feeds.messages import FeedItem
 from zactor.values.input.words import plain

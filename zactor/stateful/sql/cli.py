@@ -9,9 +9,9 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.arguments.flags import ONLY, TopologyFlags
 from zactor.cli.client import run
 from zactor.cli.common import STANDARD, JsonOption, OutputOption, TimeoutOption, seconds
+from zactor.cli.parsing.flags import ONLY, TopologyFlags
 from zactor.errors import UserError
 from zactor.storage.atomic import is_no_file
 

@@ -10,8 +10,6 @@ from typing import Annotated
 
 import typer
 
-from zactor.cli.arguments.flags import ONLY, Commands, TopologyFlags
-from zactor.cli.arguments.message_args import ExactOption
 from zactor.cli.asking import NodeAsker
 from zactor.cli.client import TopologyClient, run
 from zactor.cli.commands.ask import BodyOption, FieldsArgument, show_answers
@@ -33,6 +31,8 @@ from zactor.cli.common import (
     seconds,
     write_file,
 )
+from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
+from zactor.cli.parsing.message_args import ExactOption
 from zactor.clients.run_calls import NO_END_S
 from zactor.errors import Refused, UserError
 from zactor.stateful.checks.runs_verdict import RunsVerdict

@@ -8,9 +8,9 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from zactor.cli.arguments.selection import RunTimes, TimeSpan
 from zactor.cli.client import TopologyClient
 from zactor.cli.common import say
+from zactor.cli.parsing.selection import RunTimes, TimeSpan
 from zactor.errors import UserError
 from zactor.stateful.durable.stored_errors import CUT, TEXT_LENGTH_MAX
 from zactor.stateful.workflows.failed_attempts import ERROR_LENGTH_MAX as ATTEMPT_LENGTH_MAX

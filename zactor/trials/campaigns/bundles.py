@@ -7,13 +7,13 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.cli.campaigns.seeds import name_of
-from zactor.cli.campaigns.summary import reason_of
 from zactor.live.home.folders import command_name, home_of, make_folder
 from zactor.sim.results.bundle import Bundle
 from zactor.sim.results.shrink import is_same_failure
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.topology.model import Topology
+from zactor.trials.campaigns.seeds import name_of
+from zactor.trials.campaigns.summary import reason_of
 from zactor.values.texts.text import shown
 from zactor.version import VERSION
 

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from zactor.account.troubles import Trouble
-from zactor.cli.campaigns.unexplained import trouble_lines, verdict_text
 from zactor.sim import runner
 from zactor.sim.heap import SECOND_NS
 from zactor.sim.results.failure import FailurePlace
 from zactor.sim.results.tally import DigitHistogram, Tally
 from zactor.sim.runner import SeedResult
 from zactor.sim.search.novelty import Novelty
+from zactor.trials.campaigns.unexplained import trouble_lines, verdict_text
 from zactor.trials.coverage import CodeCoverage, HandlerPlace
 from zactor.units import format_duration
 from zactor.values.texts.phrases import counted, plural

@@ -1,1 +1,1 @@
-"""The parts of `zactor sim`: runs seeds, keeps their failures, and sums a campaign up."""
+"""Prints a campaign of `zactor sim` as it runs. `zactor.trials.campaigns` does the work."""

@@ -7,18 +7,14 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from zactor.cli.campaigns.bundles import FAILURES, bundles_of, keep
-from zactor.cli.campaigns.failures import (
+from zactor.cli.common import FAILED, OK, VIOLATION, say
+from zactor.cli.output.campaigns.failures import (
     print_result,
     print_shrunk,
     say_recorded,
     show_recorded,
     shrunk,
 )
-from zactor.cli.campaigns.seeds import SeedReport, name_of
-from zactor.cli.campaigns.summary import CampaignSummary, coverage_lines, failing_lines
-from zactor.cli.campaigns.unexplained import CampaignAccount
-from zactor.cli.common import FAILED, OK, VIOLATION, say
 from zactor.live.home.folders import command_name
 from zactor.logs import capture
 from zactor.logs.capture.listeners import InTurns
@@ -27,6 +23,10 @@ from zactor.sim.faults.swarm import FIRST_NS
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.topology.model import Topology
 from zactor.topology.plugins.registry import is_file
+from zactor.trials.campaigns.bundles import FAILURES, bundles_of, keep
+from zactor.trials.campaigns.seeds import SeedReport, name_of
+from zactor.trials.campaigns.summary import CampaignSummary, coverage_lines, failing_lines
+from zactor.trials.campaigns.unexplained import CampaignAccount
 from zactor.trials.recorded_sim import run_recorded
 from zactor.values.texts.text import shown
 

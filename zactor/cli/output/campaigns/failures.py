@@ -11,18 +11,15 @@ from pathlib import Path
 import msgspec
 
 from zactor.account.troubles import Trouble
-from zactor.cli.campaigns.bundles import FAILURES, as_repetition, bundles_of, recurrence_text
-from zactor.cli.campaigns.changes import (
+from zactor.cli.common import FAILED, OK, STANDARD, VIOLATION, print_json, say
+from zactor.cli.output.campaigns.changes import (
     StoryChanges,
     is_of_invariant,
     print_last_changes,
     print_log_with_changes,
     say_changes_command,
 )
-from zactor.cli.campaigns.progress import clear_progress, show_progress
-from zactor.cli.campaigns.seeds import name_of
-from zactor.cli.campaigns.summary import line_of, reason_of
-from zactor.cli.common import FAILED, OK, STANDARD, VIOLATION, print_json, say
+from zactor.cli.output.campaigns.progress import clear_progress, show_progress
 from zactor.cli.output.sim_log import printing_log
 from zactor.live.home.folders import command_name
 from zactor.sim import runner
@@ -31,6 +28,9 @@ from zactor.sim.results.bundle import FORMAT, Bundle
 from zactor.sim.results.shrink import Shrunk, is_same_failure, shrink
 from zactor.sim.runner import SeedPlan, SeedResult
 from zactor.topology.model import Topology
+from zactor.trials.campaigns.bundles import FAILURES, as_repetition, bundles_of, recurrence_text
+from zactor.trials.campaigns.seeds import name_of
+from zactor.trials.campaigns.summary import line_of, reason_of
 from zactor.trials.causes import examine, located
 from zactor.trials.recorded_sim import note_place, run_recorded
 from zactor.trials.story import story_of

@@ -1,0 +1,1 @@
+"""Notices the saved files of a project, for `up --watch`."""
