@@ -21,8 +21,8 @@ import pytest
 import zmq
 
 from tests.cli.transcript import Place, lines_until
-from zactor.cli.commands import doctor
-from zactor.cli.commands.doctor import Finding
+from zactor.launchers import doctor
+from zactor.launchers.doctor import Finding
 from zactor.live.home.folders import Home
 from zactor.topology.plugins import registry
 
@@ -227,7 +227,7 @@ def test_a_full_disk_is_a_finding_and_no_bus_error(tmp_path: Path) -> None:
     inside = ["unshare", "--map-root-user", "--mount", "sh", "-c", full, str(tmp_path)]
     if not shutil.which("unshare") or subprocess.run([*inside, "true"], capture_output=True).returncode:
         pytest.skip("there are no namespaces here")
-    script = f"from zactor.cli.commands.doctor import Path, _recordings; print(*_recordings(Path({str(tmp_path)!r})))"
+    script = f"from zactor.launchers.doctor import Path, _recordings; print(*_recordings(Path({str(tmp_path)!r})))"
 
     done = subprocess.run([*inside, sys.executable, "-c", script], capture_output=True, text=True)
 
@@ -235,7 +235,7 @@ def test_a_full_disk_is_a_finding_and_no_bus_error(tmp_path: Path) -> None:
 
 
 def test_the_folder_that_is_looked_at_is_the_nearest_that_is_there(tmp_path: Path) -> None:
-    assert doctor._nearest(tmp_path / "not" / "yet") == tmp_path
+    assert doctor.nearest_folder(tmp_path / "not" / "yet") == tmp_path
 
 
 # --- time

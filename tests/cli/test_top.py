@@ -10,7 +10,7 @@ import pytest
 
 from tests.cli.terminal import Terminal
 from tests.cli.transcript import TIMEOUT_S
-from zactor.cli.commands.top import RunSample, TopRow, between
+from zactor.clients.activity import RunSample, TopRow, between
 from zactor.errors import UserError
 
 pytestmark = pytest.mark.costly

@@ -23,7 +23,7 @@ from zactor.deploys.checks.code_check import LayoutVerdict, NewCode
 from zactor.deploys.checks.new_code import CodeSurvey
 from zactor.deploys.checks.state_checks import ReturnVerdict
 from zactor.deploys.code.kept_code import KeptCode, archive_of
-from zactor.deploys.planning import partial, plain_up, plan, releasing
+from zactor.deploys.planning import partial, plain_up, plan, releasing, restarts
 from zactor.deploys.planning.starting import prepare_launch
 from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases import dropped
@@ -513,7 +513,7 @@ def test_a_node_does_not_start_in_a_process_that_keeps_outdated_code(monkeypatch
     first, second = topology.processes
     shared = topology.with_processes([replace(first, instances=(*first.instances, *second.instances))])
     survey = CodeSurvey({first.name: {}}, {}, stopped)
-    monkeypatch.setattr(lifecycle, "changed_processes", lambda _survey, of: {each.name: [] for each in of.processes})
+    monkeypatch.setattr(restarts, "changed_processes", lambda _survey, of: {each.name: [] for each in of.processes})
 
     assert lifecycle.reloaded_among(shared, ["a", "b"], survey) == ["a", "b"]
     with pytest.raises(Refused, match=r"nothing was changed: .* restart --changed"):

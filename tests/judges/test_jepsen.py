@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from tests.judges.stores import LEVELS, SNAPSHOT, Event, edited, history_of, run_store, written
-from zactor.cli.commands.judge import _read_lines
 from zactor.errors import UserError
+from zactor.judges.given_histories import read_history
 from zactor.judges.history import HistoryFile, WrongOperation
 from zactor.judges.transactions.isolation import judge_isolation
 
@@ -34,7 +34,7 @@ def as_lines(entries: Entries) -> str:
 
 
 def read(text: str | bytes) -> HistoryFile:
-    return _read_lines(io.BytesIO(text.encode() if isinstance(text, str) else text), "h")
+    return read_history(io.BytesIO(text.encode() if isinstance(text, str) else text), "h")
 
 
 FORMS: dict[str, Callable[[Entries], str | bytes]] = {

@@ -11,8 +11,7 @@ import pytest
 from tests.docs.reader import Reader
 from tests.docs.test_tutorial import ON_ONE_COMPUTER, on_a_free_port
 from tests.system.pretence import missing_names
-from zactor.cli import self_test
-from zactor.cli.commands import doctor
+from zactor.launchers import doctor, self_test
 from zactor.system import sockets
 from zactor.system.assumptions import ASSUMPTIONS
 from zactor.system.processes import open_process, own_processes
@@ -209,7 +208,7 @@ def test_the_self_test_reports_a_wrong_assumption_and_stops_at_a_failed_command(
     monkeypatch.setattr(sockets, "peer_pid", lambda _: 0)
     monkeypatch.setattr(self_test, "TOPOLOGY", "name: [")
 
-    findings = list(doctor._self_test(tmp_path))
+    findings = list(doctor.self_test_findings(tmp_path))
 
     assert [each.check for each in findings if each.state == "wrong"] == ["unix sockets", "up"]
     assert "topology.yaml:" in findings[-1].found

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from zactor.cli.environment import renewed
+from zactor.deploys.planning.environment import renewed
 from zactor.deploys.releases.kept_topology import with_secrets, without_secrets
 from zactor.errors import UserError
 from zactor.topology import read

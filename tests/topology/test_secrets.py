@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from zactor.cli.environment import renewed
+from zactor.deploys.planning.environment import renewed
 from zactor.topology import read
 from zactor.topology.diagnostics import TopologyError
 from zactor.topology.loading import GivenTopology

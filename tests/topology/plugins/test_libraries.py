@@ -9,8 +9,8 @@ import pytest
 
 from tests.cli.transcript import Place
 from tests.support.ports import free_port
-from zactor.cli.commands import doctor
 from zactor.errors import UserError
+from zactor.launchers import doctor
 from zactor.topology.plugins import libraries, registry
 from zactor.topology.plugins.libraries import EXTRA_OF_KIND, LIBRARIES, Library, installed_version, require_libraries
 

@@ -5,10 +5,8 @@ from __future__ import annotations
 import tempfile
 import time
 from collections import deque
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
-from typing import NamedTuple
 
 import typer
 from msgspec.structs import replace
@@ -16,35 +14,20 @@ from msgspec.structs import replace
 from zactor.cli.common import FAILED, say
 from zactor.deploys.releases.dropped import consents_of
 from zactor.deploys.releases.store import ReleaseStore
-from zactor.deploys.rollout.changes import listing
-from zactor.errors import UserError
 from zactor.launchers.backup import places
 from zactor.launchers.backup.archive import STATE, SaveWriter, counted, head_of, new_save, note_save
-from zactor.launchers.backup.forms import has_shards, sharded_saves
-from zactor.launchers.backup.minorities import needed
+from zactor.launchers.backup.gaps import gaps_of, unless_lost
 from zactor.launchers.backup.tarstream import TarSaveWriter
 from zactor.launchers.backup.transfer import Source, sources
 from zactor.launchers.backup.verifying import StateVerifier
 from zactor.launchers.control import IsThere, with_image
 from zactor.launchers.remote.takeover import free_hosts, instances_in
-from zactor.launchers.state.files import states_in
 from zactor.launchers.state.memory import StateMemory, read_memory
 from zactor.live.home.folders import CLUSTER, Home
 from zactor.live.state.cow_snapshot import SizedPieces
 from zactor.storage.statefolder import DURABLE
 from zactor.topology.model import Topology
 from zactor.values.secrets.urls import is_url, masked
-
-LOST_S = 1.0
-"""Seconds to wait, after a file of the image is missing, for the launcher to report that the image is lost."""
-
-
-class _SaveGaps(NamedTuple):
-    """The `faults` that fail a save, the nodes whose states it is `missing`, and `notes` on harmless gaps."""
-
-    faults: list[str]
-    missing: list[str]
-    notes: list[str]
 
 
 def save_state(target: str, topology: Topology, home: Home, *, is_running: bool) -> None:
@@ -73,7 +56,7 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
         with ExitStack() as reading:
 
             def copy(image: int, is_there: IsThere) -> None:
-                with _unless_lost(is_there):
+                with unless_lost(is_there):
                     read[:] = map(reading.enter_context, sources(topology, home, image, left_out, is_url(target)))
                     _copy(read, writer, verifier, instances_in(topology, left_out), is_there)
 
@@ -84,7 +67,7 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
                 copy(0, lambda _wait_s: True)
         if topology.hosts and head.cluster:
             writer.add(CLUSTER, SizedPieces(len(head.cluster), [head.cluster.encode()]))
-        gaps = _gaps_of(state, topology, known, verifier, has_rows=not is_stream)
+        gaps = gaps_of(state, topology, known, verifier, has_rows=not is_stream)
         if gaps.faults:
             writer.mark(gaps.faults, gaps.missing)
         end = writer.finish()
@@ -103,44 +86,6 @@ def save_state(target: str, topology: Topology, home: Home, *, is_running: bool)
         note_save(home, moment_s)
     except OSError as problem:
         say(f"the backup is complete, but the metric of its age could not be updated: {problem}")
-
-
-def _gaps_of(
-    state: Path, topology: Topology, known: list[str], verifier: StateVerifier, *, has_rows: bool
-) -> _SaveGaps:
-    """Find out which of the `known` states a save lacks, and whether it has every answered change.
-
-    Without `has_rows`, `state` is only the outline of a stream, so the rows of shards cannot be read.
-    """
-    saved = states_in(state)
-    reads_rows = has_rows and has_shards(saved)
-    absent = [name for name in known if name not in saved.plain and name not in saved.durable]
-    damaged = verifier.faults(absent, is_stream=not has_rows)
-    if reads_rows and not damaged:
-        damaged = list(sharded_saves().damaged_shards(state, saved))
-    faults = [f"the state was damaged before it was saved, so keep an earlier backup: {each}" for each in damaged]
-    missing = needed(topology, absent)
-    spared = [name for name in absent if name not in missing]
-    for lack in sharded_saves().shards_without_majority(state, saved, spared) if reads_rows else ():
-        faults.append(f"the backup may lack acknowledged changes, so keep an earlier backup: {lack}")
-        missing = absent
-    notes = []
-    if missing:
-        because = "that state is missing, or is on a host that is no longer in the topology file"
-        faults.append(f"the backup lacks the state of {listing(missing)}: {because}")
-    elif spared:
-        notes.append(f"the backup is complete without {listing(spared)}: the other copies are a majority")
-    return _SaveGaps(faults, missing, notes)
-
-
-@contextmanager
-def _unless_lost(is_there: IsThere) -> Iterator[None]:
-    """End the block without its error if the snapshot of the state is lost: the launcher says why."""
-    try:
-        yield
-    except (FileNotFoundError, UserError):
-        if is_there(LOST_S):
-            raise
 
 
 def _copy(

@@ -2,41 +2,35 @@
 
 from __future__ import annotations
 
-import copy
-import itertools
-import json
 import sys
-from collections.abc import Iterable
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
-from msgspec.structs import replace
 
 from zactor.cli.common import FAILED, OK, STANDARD, USAGE, VIOLATION, JsonOption, print_json, say
 from zactor.errors import UserError
-from zactor.judges.history import HistoryFile, Operation, WrongOperation, frozen, read
-from zactor.judges.jepsen import is_jepsen, read_jepsen
-from zactor.judges.jepsen_workloads import for_convergence, refuse_weak_counter, translated, translated_initial
-from zactor.judges.judge import BOUNDED, MODEL_NAMES, NAMES, holds_for_prefixes, judge_named, model_named
+from zactor.judges.given_histories import (
+    WITH_VALUE,
+    beginning_with,
+    is_built_in,
+    prepared,
+    read_history,
+    value_of,
+    with_gaps,
+)
+from zactor.judges.history import HistoryFile, Operation, WrongOperation
+from zactor.judges.jepsen_workloads import refuse_weak_counter, translated_initial
+from zactor.judges.judge import MODEL_NAMES, NAMES, holds_for_prefixes, judge_named, model_named
 from zactor.judges.linearizability import STEPS_EACH, STEPS_MAX
-from zactor.judges.models import BUILT_IN, Model
-from zactor.judges.remarks import initial_value_hint, outcome_counts, unchecked, why_unjudged
-from zactor.judges.sessions import GUARANTEES
-from zactor.judges.transactions.isolation import ISOLATION_LEVELS
-from zactor.judges.transactions.lists import ListAppendModel
+from zactor.judges.remarks import initial_value_hint, outcome_counts
 from zactor.judges.verdict import Verdict, lines
 from zactor.live.interpreter.collector import uncollected
-from zactor.topology.plugins import registry
 from zactor.topology.plugins.apart import quietly
-from zactor.values.texts.text import decode_text, lines_of
 
 app = typer.Typer()
 
 _CODES = {"ok": OK, "violation": VIOLATION, "unknown": FAILED}
-
-_WITH_VALUE = ("register", "cas", "kv", "counter")
-"""The built-in models whose state is a single value, which --initial can set."""
 
 
 @app.command()
@@ -98,26 +92,26 @@ def judge(
             "needs a complete history"
         )
     try:
-        recorded = _prepared(recorded, model, level)
+        recorded = prepared(recorded, model, level)
         name = model or recorded.model
         with quietly():
             found = model_named(name, Path.cwd()) if name else None
         if initial is not None:
-            first_value = translated_initial(recorded, _value_of(initial))
-            found = _beginning_with(first_value, found, name, level)
+            first_value = translated_initial(recorded, value_of(initial))
+            found = beginning_with(first_value, found, name, level)
             judge_it = judge_named(level, steps, Path.cwd(), first_value)
         verdict = judge_it(recorded.operations, found)
         source = context.get_parameter_source("level")
         if recorded.lines is not None and model is None and source is not None and source.name == "DEFAULT":
             refuse_weak_counter(recorded, verdict)
-        verdict, remarks = _with_gaps(verdict, recorded.operations, found, name, level)
+        verdict, remarks = with_gaps(verdict, recorded.operations, found, name, level)
     except WrongOperation as wrong:
         raise UserError(f"{_name_of(file)}:{recorded.line_of(wrong.event)}: {wrong}") from None
     if as_json:
         print_json(_as_object(verdict, recorded, name, level, remarks))
     else:
         typer.echo("\n".join(_report(verdict, recorded, remarks)))
-    takes_initial = initial is None and name in _WITH_VALUE and _is_built_in(level) and level != "converges"
+    takes_initial = initial is None and name in WITH_VALUE and is_built_in(level) and level != "converges"
     if takes_initial and (hint := initial_value_hint(recorded.operations, verdict.evidence, name)):
         say(hint)
     if recorded.damage is not None:
@@ -126,67 +120,10 @@ def judge(
     raise typer.Exit(USAGE if damaged else _CODES[verdict.word])
 
 
-def _value_of(written: str) -> Any:
-    """Return the value of --initial, as a history holds it."""
-    try:
-        return None if written == "nil" else frozen(json.loads(written))
-    except ValueError:
-        return written
-
-
-def _beginning_with(value: Any, model: Model | None, name: str, level: str) -> Model | None:
-    """Return a copy of a model with another initial state. Raises `UserError` where that would have no effect."""
-    if not _is_built_in(level) or level in ISOLATION_LEVELS:
-        raise UserError(f"--initial has no effect on the judge {level}; leave it out")
-    if name in MODEL_NAMES and name not in _WITH_VALUE:
-        raise UserError(f"the model {name} always begins empty; --initial is for {', '.join(_WITH_VALUE)} and your own")
-    if name == "counter" and type(value) not in (int, float):
-        raise UserError(f"--initial takes a number for the model counter, found {json.dumps(value)}")
-    changed = copy.copy(model)
-    try:
-        if changed is not None:
-            changed.initial = value
-    except AttributeError:
-        raise UserError(f"--initial cannot change the attribute `initial` of the model {name}; set it there") from None
-    return changed
-
-
-def _is_built_in(level: str) -> bool:
-    return level in NAMES or level.startswith(BOUNDED)
-
-
-def _with_gaps(
-    verdict: Verdict, operations: list[Operation], model: Model | None, name: str, level: str
-) -> tuple[Verdict, list[str]]:
-    """Return the verdict, which is not `ok` if nothing could have been found, and the sentences about further gaps."""
-    is_isolation = level in ISOLATION_LEVELS and level not in registry.judges()
-    is_by_model = level in ("linearizable", "sequential") or level.startswith(BOUNDED)
-    are_transactions = is_isolation or (is_by_model and isinstance(model, ListAppendModel))
-    is_known = are_transactions or level in ("session", *GUARANTEES) or (is_by_model and name in BUILT_IN)
-    if (
-        verdict.word == "ok"
-        and is_known
-        and (gap := why_unjudged(operations, level, are_transactions=are_transactions))
-    ):
-        verdict = Verdict("unknown", gap)
-    follows_times = is_by_model and not (are_transactions and level == "linearizable")
-    return verdict, list(unchecked(operations, follows_times=follows_times))
-
-
 def _report(verdict: Verdict, recorded: HistoryFile, remarks: list[str]) -> list[str]:
     """Return the lines for people: the verdict, and what it rests on."""
     counts = outcome_counts(recorded.operations)
     return [*lines(verdict), f"operations: {counts}", *(f"unchecked: {each}" for each in remarks)]
-
-
-def _prepared(recorded: HistoryFile, model: str | None, level: str) -> HistoryFile:
-    """Translate a history of Jepsen for zactor's own models and judges. Those of a user get Jepsen's values."""
-    is_built_in = model in (None, *MODEL_NAMES) and _is_built_in(level)
-    if recorded.lines is None or not is_built_in:
-        return recorded
-    if level == "converges":  # it compares the final reads of any workload
-        return replace(recorded, operations=for_convergence(recorded.operations))
-    return translated(recorded, model)
 
 
 def _name_of(file: Path) -> str:
@@ -195,24 +132,12 @@ def _name_of(file: Path) -> str:
 
 def _read(file: Path) -> HistoryFile:
     if file == STANDARD:
-        return _read_lines(sys.stdin.buffer, _name_of(file))
+        return read_history(sys.stdin.buffer, _name_of(file))
     try:
         with file.open("rb") as lines_of_file:
-            return _read_lines(lines_of_file, _name_of(file))
+            return read_history(lines_of_file, _name_of(file))
     except OSError as error:
         raise UserError(f"{file}: cannot be read: {error.strerror}") from None
-
-
-def _read_lines(lines_of_file: Iterable[bytes], name: str) -> HistoryFile:
-    """Read a history of zactor or of Jepsen. The first line with any text shows which of them it is."""
-    rest = lines_of(lines_of_file, name)
-    head = []
-    for line in rest:
-        head.append(line)
-        if line.strip():
-            break
-    whole = itertools.chain(head, rest)
-    return read_jepsen(decode_text(b"".join(whole), name), name) if is_jepsen(head[-1]) else read(whole, name)
 
 
 def _as_object(

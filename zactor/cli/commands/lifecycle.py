@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -21,25 +20,26 @@ from zactor.cli.common import (
     seconds,
     with_stops,
 )
-from zactor.cli.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
 from zactor.clients.addresses import node_of
 from zactor.deploys.checks.deploy_steps import DeployStep
 from zactor.deploys.checks.new_code import PATIENCE_S, SILENT, CodeSurvey, changed_processes, how_to_load, survey_code
 from zactor.deploys.code import kept_code
+from zactor.deploys.planning.environment import renewed, warn_of_launcher, warn_of_shared
 from zactor.deploys.planning.partial import for_nodes
 from zactor.deploys.planning.plan import RESTART, RESTART_CHANGED, START, PlannedChange
 from zactor.deploys.planning.releasing import ReleaseCommand, warn_after_return
+from zactor.deploys.planning.restarts import meant_instances, reloaded_among, renewals_of, with_renewed
 from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases.gathering import PresentCode, present_code
 from zactor.deploys.rollout.changes import NodeChange, listing
 from zactor.errors import Refused, UserError
 from zactor.launchers.backup.hold import check_not_held
-from zactor.launchers.control import Nodes, Verb, chosen
+from zactor.launchers.control import Nodes, Verb
 from zactor.launchers.process_state import RequestOutcome
 from zactor.live.home.folders import Home, LockFile, command_name
 from zactor.live.interpreter.time_limit import time_limit
-from zactor.topology.model import Process, Topology
+from zactor.topology.model import Topology
 from zactor.topology.placement import is_inline
 from zactor.topology.plugins.apart import apart
 from zactor.values.texts.text import harmless, one_line
@@ -152,7 +152,7 @@ def _check_and_ask(
 ) -> None:
     timeout_s = seconds(timeout or DEFAULT_TIMEOUT)
     if verb in ("stop", "kill"):
-        running, meant = _meant(home, lock, nodes, is_strict=False)
+        running, meant = meant_instances(home, lock, nodes, is_strict=False)
         if running is not None and meant and verb == "stop" and timeout is None:
             timeout_s = with_stops(timeout_s, running, meant)
         outcome = ask_launcher_of(home, lock, Nodes(verb, tuple(nodes), timeout_s))
@@ -198,7 +198,7 @@ def _load_code(
             if name in topology.homes() and name not in (*nodes, *survey.stopped, *survey.ready):
                 typer.echo(f"~ {name}: its last start has failed")
                 nodes.append(name)
-    running, meant = _meant(home, lock, nodes, is_strict=is_dry)
+    running, meant = meant_instances(home, lock, nodes, is_strict=is_dry)
     request = Nodes(verb, tuple(nodes), timeout_s)
     if running is None:
         outcome = ask_launcher_of(home, lock, request)
@@ -210,7 +210,7 @@ def _load_code(
     wanted, codes = _wanted(running, present, meant, survey, verb, is_changed=is_changed)
     if meant:
         warn_after_return(command.store, wanted, say)
-        warn_of_launcher(home, lock, wanted.topology)
+        warn_of_launcher(home, lock, wanted.topology, say)
     changes = [NodeChange("~" if verb == "restart" else "+", name) for name in meant]
     if verb == "restart":
         part = RESTART_CHANGED if is_changed else RESTART
@@ -233,7 +233,7 @@ def _load_code(
     def take(step: DeployStep) -> RequestOutcome:
         if not step.nodes:
             return RequestOutcome()
-        renewals = _renewed(running, wanted.topology, step.nodes)
+        renewals = renewals_of(running, wanted.topology, step.nodes)
         own = replace(request, nodes=tuple(step.nodes), renewed=renewals, code=None if present is None else present.id)
         return ask_launcher_of(home, lock, own, after=step.later)
 
@@ -258,42 +258,12 @@ def _wanted(
 ) -> tuple[WantedRelease, dict[str, str]]:
     """Return what runs after the command, and the code for the processes that get it without a restart."""
     if changed := renewed(running, meant):
-        warn_of_shared(running, changed)
-        running = running.with_processes(_with_new(running, changed))
+        warn_of_shared(running, changed, say)
+        running = running.with_processes(with_renewed(running, changed))
     if present is None:
         return WantedRelease(running), {}
     topology, codes = for_nodes(running, present.id, meant, survey, is_restart=verb == "restart", is_whole=is_changed)
     return WantedRelease(topology, {} if present.code is None else {present.id: present.code}, present), codes
-
-
-def _renewed(running: Topology, wanted: Topology, meant: list[str]) -> tuple[Process, ...]:
-    """Return the processes whose environment, secrets or dropped fields change, with their `meant` instances."""
-    pairs = zip(running.processes, wanted.processes, strict=True)
-    return wanted.with_processes(new for old, new in pairs if replace(new, code=old.code) != old).cut_to(meant)
-
-
-def _meant(home: Home, lock: LockFile, nodes: list[str], *, is_strict: bool) -> tuple[Topology | None, list[str]]:
-    """Return the running topology, and the instances that the words in `nodes` select.
-
-    For a wrong word this returns no topology, and the launcher reports the error. With `is_strict` it raises
-    `UserError`.
-    """
-    try:
-        running = home.read_run(lock.run)
-        return running, chosen(nodes, running.homes())
-    except (FileNotFoundError, UserError):  # the launcher has just started, or a word selects no node
-        if is_strict:
-            raise
-    return None, []
-
-
-def _with_new(running: Topology, changed: tuple[Process, ...]) -> Iterator[Process]:
-    """Yield the processes of the running topology, with the environments and the instances that `changed` has."""
-    renewals = {process.name: process for process in changed}
-    for process in running.processes:
-        new = renewals.get(process.name, process)
-        instances = {each.name: each for each in (*process.instances, *new.instances)}
-        yield replace(process, environment=new.environment, taken=new.taken, instances=tuple(instances.values()))
 
 
 def changed_nodes(topology: Topology, survey: CodeSurvey) -> list[str]:
@@ -348,38 +318,3 @@ def warn_of_new_classes(topology: Topology) -> None:
     if missing:
         hint = f"to start new nodes, call `{command_name()} up --code {file.name}` with the flags that you gave before"
         say(f"{file.name} now also defines {listing(missing)}, but a restart starts no new node; {hint}")
-
-
-def reloaded_among(topology: Topology, names: Collection[str], survey: CodeSurvey) -> list[str]:
-    """Return the instances that get a new process, and so new code.
-
-    Raises `Refused` if another one of the instances would start with outdated code.
-    """
-    if topology.has_pods:
-        return []
-    reloaded = []
-    staying = []
-    for process in topology.processes:
-        chosen = [name for name in process.instance_names if name in names]
-        goes_on = is_inline(topology) or set(survey.running_in(process, topology)).difference(names)
-        if chosen and goes_on and survey.unknown.get(process.name) in SILENT:
-            raise Refused(
-                f"nothing was changed: the process {process.name} does not answer, so zactor cannot tell which code "
-                f"it runs. Try again, or restart all its nodes: {command_name()} restart "
-                + " ".join(process.instance_names)
-            )
-        if process.name in survey.reports and goes_on:
-            if chosen:
-                staying.append(process)
-        else:
-            reloaded += chosen
-    try:
-        outdated = list(changed_processes(survey, topology.with_processes(staying)))
-    except UserError:  # a file cannot be imported, so it differs from the running code
-        outdated = [process.name for process in staying]
-    if outdated:
-        raise Refused(
-            f"nothing was changed: the code of the process {listing(outdated)} has changed, but the process would go "
-            f"on with its old code; load the new code with {how_to_load(topology)}"
-        )
-    return [] if is_inline(topology) else reloaded

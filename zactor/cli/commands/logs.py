@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fnmatch
-import re
 import sys
 import time
 from collections import deque
@@ -36,7 +35,8 @@ from zactor.debug.runs.coverage import log_starts
 from zactor.errors import UserError
 from zactor.kernel.events import LEVELS
 from zactor.live.home.folders import Home, command_name
-from zactor.logs.reading.event_text import HIDDEN, node_of, text_of
+from zactor.logs.reading.event_text import node_of, text_of
+from zactor.logs.reading.filters import EventContext, line_filter, name_test, searched_text
 from zactor.logs.reading.runlog import Event, RunLog, begin_before, stamp_of, time_ns
 from zactor.logs.reading.where import WhereCondition, check_fields, paths_in
 from zactor.message import parse_id
@@ -53,7 +53,6 @@ FOLLOW_S = 0.1
 WRITTEN_NS = 2_000_000_000
 """The time after `--until` for which `--follow` waits for events that are not written yet."""
 
-_WORDS = re.compile(rb"[A-Za-z0-9_]+").findall
 
 TAIL_SHARE = 1 / 16
 """The share of a log in which `--tail` looks from the end, before it reads all. So a rare event costs little more."""
@@ -145,16 +144,16 @@ def logs(
     tests = [each.holds for each in conditions] + _tests(nodes, level, times, span, names or (), grep)
     scope = _tests(nodes, LEVELS[0], times, TimeSpan(), (), None) if context else []
     if excluded:
-        is_excluded = _name_test(excluded)
+        is_excluded = name_test(excluded)
         scope.append(lambda event: not is_excluded(event))
     request = None if number is None else _TraceFilter(where, number)
-    may_fit = None if request else _line_filter(conditions, names or (), grep)
+    may_fit = None if request else line_filter(conditions, names or (), grep)
     if trace_id:
         tests.append(lambda event: event.get("trace_id") == trace_id)
-        may_fit = _line_filter(conditions, names or (), trace_id)
+        may_fit = line_filter(conditions, names or (), trace_id)
     if request is not None:
         tests.insert(0, request.has)
-    surroundings = _EventContext(context, tests)
+    surroundings = EventContext(context, tests)
     if context:
         may_fit = None
     say_starts(log_starts(where), span.first_ns)
@@ -261,74 +260,13 @@ def _tests(
     """Return a filter of log events for each option of `logs` that is given, the cheap filters first."""
     wanted = LEVELS[LEVELS.index(level) :]
     tests: list[tuple[object, Callable[[Event], bool]]] = [
-        (names, _name_test(names)),
+        (names, name_test(names)),
         (level != LEVELS[0], lambda event: event.get("level", level) in wanted),
         (span != TimeSpan(), lambda event: span.has(times.at_ns(event))),
         (nodes, lambda event: any(is_like(node_of(event), each) for each in nodes)),
-        (grep, lambda event: (grep or "") in _searched(event)),
+        (grep, lambda event: (grep or "") in searched_text(event)),
     ]
     return [test for is_given, test in tests if is_given]
-
-
-def _name_test(names: Sequence[str]) -> Callable[[Event], bool]:
-    """Return a test of whether an event has one of these names, which may be patterns."""
-    patterns = [name for name in names if "*" in name]
-
-    def has_name(event: Event) -> bool:
-        name = str(event.get("event"))
-        return name in names or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
-
-    return has_name
-
-
-def _searched(event: Event) -> str:
-    """Return the text that `--grep` searches: the event's line, and each string field without escapes."""
-    texts = [value for key, value in event.items() if value.__class__ is str and key not in HIDDEN]
-    return "\n".join([text_of(event).partition("] ")[2], *texts])
-
-
-def _line_filter(
-    conditions: Sequence[WhereCondition], names: Sequence[str], grep: str | None
-) -> Callable[[bytes], bool] | None:
-    """Return a quick test of a raw line, which every wanted event passes. Lines that fail need no decoding."""
-    texts = [text for each in conditions for text in each.written_words()]
-    texts += names[0].split("*")[:1] if len(names) == 1 and not {"?", "["} & {*names[0]} else ()
-    needed = _WORDS(" ".join(texts).encode(errors="replace"))
-    searched = _WORDS((grep or "").encode(errors="replace"))
-
-    def may_fit(line: bytes) -> bool:
-        for each in needed:
-            if each not in line:
-                return False
-        for each in searched:
-            if each not in line:  # --grep searches the formatted line, where amounts have units
-                return b'_ns"' in line or b'_bytes"' in line
-        return True
-
-    return may_fit if needed or searched else None
-
-
-class _EventContext:
-    """Selects the events that pass all tests, and `count` events before and after each, also across batches."""
-
-    def __init__(self, count: int, tests: Sequence[Callable[[Event], bool]]) -> None:
-        self._count = count
-        self._tests = tests
-        self._before: deque[Event] = deque(maxlen=count)
-        self._left_after = 0
-
-    def select(self, events: Iterable[Event]) -> Iterator[Event]:
-        for event in events:
-            if all(test(event) for test in self._tests):
-                yield from self._before
-                self._before.clear()
-                self._left_after = self._count
-                yield event
-            elif self._left_after:
-                self._left_after -= 1
-                yield event
-            else:
-                self._before.append(event)
 
 
 class _EventFormatter:

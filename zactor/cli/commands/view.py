@@ -25,7 +25,7 @@ from zactor.values.texts.phrases import counted
 from zactor.view.pages import PageReader, runs_page
 
 if TYPE_CHECKING:
-    from zactor.cli.commands.top import RunSample
+    from zactor.clients.activity import RunSample
     from zactor.view.parts import Parts
 
 app = Commands()
@@ -180,7 +180,8 @@ class _ViewedRun:
         Return None when the run has ended, and [] if the topology does not answer.
         """
         from zactor.cli.commands.ps import for_people
-        from zactor.cli.commands.top import between, look
+        from zactor.cli.commands.top import look
+        from zactor.clients.activity import between
         from zactor.view.client import ViewerClient
 
         async with self._turn:

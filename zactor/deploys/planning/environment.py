@@ -9,12 +9,12 @@ from pathlib import Path
 
 import msgspec
 
-from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.launchers.forkserver import MARKS_FILE, marks_of_environment
 from zactor.live.home.folders import Home, LockFile, command_name
 from zactor.topology.model import Instance, Process, Topology
 from zactor.values.texts.phrases import first_few
+from zactor.values.texts.text import Say
 
 NAMES_MAX = 5
 """The most variables that a warning names."""
@@ -65,7 +65,7 @@ def renewed(topology: Topology, names: Collection[str]) -> tuple[Process, ...]:
         raise UserError(f"nothing was done: {problem}") from None
 
 
-def warn_of_shared(topology: Topology, changed: Collection[Process]) -> None:
+def warn_of_shared(topology: Topology, changed: Collection[Process], say: Say) -> None:
     """Warn of each process that keeps its old environment, because not all of its nodes restart."""
     known = topology.processes_by_name()
     for process in (each for each in changed if each.environment != known[each.name].environment):
@@ -77,7 +77,7 @@ def warn_of_shared(topology: Topology, changed: Collection[Process]) -> None:
             )
 
 
-def warn_of_launcher(home: Home, lock: LockFile, topology: Topology) -> None:
+def warn_of_launcher(home: Home, lock: LockFile, topology: Topology, say: Say) -> None:
     """Warn of variables that this command has and the launcher lacks: nodes get the environment of the launcher."""
     try:
         theirs = msgspec.json.decode((home.run_folder(lock.run) / MARKS_FILE).read_bytes(), type=dict[str, int])
