@@ -16,7 +16,7 @@ from tests.launchers.test_saves import OLD, home_with, kept
 from tests.launchers.virtual_runs import built, node
 from zactor.cli.backups import restoring, saving
 from zactor.errors import UserError
-from zactor.launchers.backup import losses, places
+from zactor.launchers.backup import gaps, losses, places
 from zactor.launchers.backup.archive import STATE, note_save, read_save, save_age_s
 from zactor.launchers.backup.forms import check_kinds
 from zactor.launchers.remote import takeover
@@ -102,7 +102,7 @@ def test_a_save_has_each_folder_from_one_host_and_nothing_of_a_process_that_was_
     second = {"@durable/old/journal.2": b"second", "@durable/new/journal.1": b"d"}
     monkeypatch.setattr(saving, "free_hosts", lambda *_given, **_named: {"kv/1": "its host does not answer"})
     monkeypatch.setattr(saving, "sources", lambda *_given: [place_with(first), place_with(second)])
-    monkeypatch.setattr(saving, "states_in", lambda _state: SimpleNamespace(plain={}, durable={}))
+    monkeypatch.setattr(gaps, "states_in", lambda _state: SimpleNamespace(plain={}, durable={}))
 
     saving.save_state(target, SPREAD, home_with(Path(), OLD), is_running=False)
 
