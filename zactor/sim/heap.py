@@ -36,11 +36,14 @@ class Heap:
         self.heap: list[Event] = []
         self.closers: list[Callable[[], object]] = []
         """The functions that free something when the run is over."""
+        self.networks: dict[tuple[str, int], Any] = {}
+        """Those of asyncio programs by actor and life. A system outlives its process, and still sends its bytes."""
 
     def run_closers(self) -> None:
         """Call each of the `closers` once."""
         while self.closers:
             self.closers.pop()()
+        self.networks.clear()
 
     def push(self, at_ns: int, event: Callable[..., object], *values: Any) -> None:
         """Plan the call `event(*values)` for the virtual time `at_ns`."""

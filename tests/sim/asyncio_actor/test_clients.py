@@ -42,7 +42,9 @@ class Caller(AsyncioActor, Workload):
         reader, writer = await asyncio.open_connection("shouter", 7)
         with contextlib.closing(writer):
             writer.write(line)
-            return await reader.read()
+            if answer := await reader.read():
+                return answer
+            raise ConnectionError("the server has ended without an answer")
 """
 
 TOPOLOGY = """

@@ -244,6 +244,20 @@ def test_a_task_that_spins_is_reported_with_the_line_of_its_loop(install, before
 
 
 @pytest.mark.costly
+@pytest.mark.costly
+@pytest.mark.parametrize("wait", ["__import__('queue').SimpleQueue().get", "threading.Lock().acquire"])
+def test_a_wait_that_blocks_for_good_is_reported_with_its_line(install, wait):
+    install(f"wait = {wait}", "await asyncio.to_thread(lambda: [wait(), wait()])")
+
+    assert escape_of_work().startswith("8 blocks, and no simulated time passes")
+
+
+def test_an_escape_in_a_task_of_asyncio_names_the_line_that_has_made_it(install):
+    install("asyncio.create_task(asyncio.open_connection('localhost', 80, ssl=True))", "await asyncio.sleep(1)")
+
+    assert escape_of_work().startswith("7 uses TLS")
+
+
 def test_a_task_that_computes_for_long_and_waits_between_does_not_spin(install, simulated):
     install("for _ in range(200):", "    sum(range(100_000))", "    await asyncio.sleep(0.001)")
     simulated.add("a", Peer)

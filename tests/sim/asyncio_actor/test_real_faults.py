@@ -22,6 +22,7 @@ CARDS = {CLIENT: "02:00:00:00:00:01", SERVER: "02:00:00:00:00:02"}
 STORIES = {
     "connect, read 2, KILL, read 9, write, write": {"ok silence end ok EPIPE"},
     "connect, PAUSE, write, KILL, read 9": {"ok ok ECONNRESET", "ok ok end"},
+    "connect, read 2, write, KILL, read 9, read 9": {"ok silence ok tea end"},
     "KILL, connect 9": {"ECONNREFUSED"},
     "connect, PAUSE, write, read 10, HEAL, read 20": {"ok ok silence tea"},
     "PAUSE, knock, connect, write, read 10, HEAL, read 20": {"ECONNREFUSED ok ok silence tea"},

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import contextvars
 import signal
+import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
@@ -180,6 +181,23 @@ async def an_eager_task_begins_at_once_in_its_context(loop):
     return seen
 
 
+async def timers_and_sockets_come_between_rounds(loop):
+    near, far = (socket.socket(type=socket.SOCK_DGRAM) for _ in range(2))
+    with near, far:
+        near.bind(("127.0.0.1", 0))
+        far.bind(("127.0.0.1", 0))
+        near.sendto(b"?", far.getsockname())
+        await asyncio.sleep(0.01)
+        seen = []
+        loop.add_reader(far, lambda: seen.append(far.recv(1)))
+        loop.call_later(0, seen.append, "timer")
+        for number in range(3):
+            seen.append(number)
+            await asyncio.sleep(0)
+        loop.remove_reader(far)
+    return seen
+
+
 async def handles_are_those_of_asyncio(loop):
     soon, early, late = loop.call_soon(int), loop.call_at(1e12, int), loop.call_at(2e12, int)
     late.cancel()
@@ -209,6 +227,7 @@ async def handlers_of_signals_are_kept(loop):
     seen += [outcome(signal.signal, number, print) for number in (signal.SIGKILL, 1000)]
     seen += [outcome(loop.add_signal_handler, number, print) for number in (signal.SIGUSR2, signal.SIGKILL, 1000)]
     seen += [outcome(loop.add_signal_handler, signal.SIGUSR2, fail)]
+    seen += [await asyncio.to_thread(outcome, signal.signal, signal.SIGUSR1, print)]
     return seen, [loop.remove_signal_handler(signal.SIGUSR2) for _ in range(2)]
 
 
@@ -223,6 +242,7 @@ PROGRAMS = [
     the_handler_gets_errors_of_protocols_but_none_of_the_system,
     a_failed_task_that_is_held_is_awaited_later,
     an_eager_task_begins_at_once_in_its_context,
+    timers_and_sockets_come_between_rounds,
     handles_are_those_of_asyncio,
     generators_are_shut_down,
     handlers_of_signals_are_kept,

@@ -325,3 +325,63 @@ def test_a_writer_is_ahead_by_both_buffers(hosts, send_bytes, receive_bytes):
             return near.send(bytes(1 << 20))
 
     assert on(hosts, "a", job) == 2 * (send_bytes + receive_bytes)
+
+
+def test_the_system_of_a_killed_writer_still_delivers_its_bytes(hosts):
+    async def serve(host):
+        await asyncio.start_server(lambda _reader, writer: vars(host).update(writer=writer), port=7)
+
+    async def write(host):
+        host.writer.write(b"tea")
+
+    async def read(host):
+        with contextlib.closing(host.writer):
+            return await host.reader.read()
+
+    on(hosts, "b/0", serve)
+    on(hosts, "a", connect)
+    hosts.do("partition", "b/0", others=("a",), for_s=8)
+    on(hosts, "b/0", write)
+    hosts.do("kill", "b/0")
+
+    assert on(hosts, "a", read) == b"tea"
+
+
+def test_requests_on_several_connections_may_share_a_round(hosts):
+    async def serve(host):
+        async def count(reader, writer):
+            with contextlib.closing(writer):
+                await reader.read(1)
+                before = host.count
+                await asyncio.sleep(0)
+                host.count = before + 1
+
+        await asyncio.start_server(count, port=7)
+
+    async def ask(_host):
+        ends = [await asyncio.open_connection("b/0", 7) for _ in range(5)]
+        for _, writer in ends:
+            writer.write(b"?")
+        for reader, writer in ends:
+            await reader.read()
+            writer.close()
+
+    on(hosts, "b/0", serve)
+    counts = set()
+    for _ in range(12):
+        hosts.actor("b/0").count = 0
+        on(hosts, "a", ask)
+        counts.add(hosts.actor("b/0").count)
+
+    assert {1, 5} <= counts
+
+
+def test_a_set_of_writers_does_not_depend_on_their_addresses(hosts):
+    async def job(host):
+        await connect(host)
+        with contextlib.closing(host.writer):
+            return hash(host.writer) == host.writer.get_extra_info("socket").fileno()
+
+    on(hosts, "b/0", echo)
+
+    assert on(hosts, "a", job)

@@ -102,6 +102,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
 
     cancellation: ClassVar[type[CancelledError]] = CancelledError
     make_callback: Any = LoopCallback
+    callbacks_factor = 1
     is_eager_in_any_context = False  # a given context may be entered already, and then asyncio raises
     end_generator: Any = None  # a subclass that holds no generators closes the dropped ones in this method
 
@@ -152,7 +153,7 @@ class DrivenLoop(_AbstractLoop):  # type: ignore[misc]
                 if self._cancel_order is not None:
                     self._cancel_order.sort(ready)
                     self._cancel_order = None
-                if len(ready) > CALLBACKS_MAX:
+                if len(ready) > CALLBACKS_MAX * self.callbacks_factor:
                     self.stop_spinning()
         finally:
             self.thread = 0

@@ -33,6 +33,7 @@ from zactor.sim.asyncio_actor.packets import (
     Wake,
     Window,
 )
+from zactor.sim.asyncio_actor.streams import Remains
 from zactor.sim.virtual import VirtualWorld
 from zactor.sim.world import ProcessWorld
 from zactor.topology.model import only_simulated_text
@@ -124,14 +125,14 @@ class AsyncioActor(Actor):
         envelope: Envelope,
     ) -> None:
         assert envelope.sender is not None
-        host = _host_of(self)
-        host.run(host.loop.network.take, envelope.sender.name, packet)
+        _host_of(self).take(envelope.sender.name, packet)
 
     @on
     def _take_notice(self, notice: Down | Up) -> None:
         host = _host_of(self)
         network = host.loop.network
-        host.run(network.lose if isinstance(notice, Down) else network.regain, notice.ref.name)
+        (network.lose if isinstance(notice, Down) else network.regain)(notice.ref.name)
+        host.run()
 
     @on
     def _wake(self, _: Wake) -> None:
@@ -174,14 +175,17 @@ class LoopHost:
         self._watched = {cell.name}
         self._timer: tuple[int, int] | None = None  # its token, and when it is due
         self._ended: list[Callable[[], None]] = []  # each resumes a handler whose call has ended
+        self._gathers: bool | None = None  # drawn for each row of packets
         self._main_error: BaseException | None = None
         self.loop = ProgramLoop(cell.name, self, random.Random(cell.actor.rng.getrandbits(64)))  # noqa: S311
         # The tasks of a killed program stay suspended until the run is over, so no `finally` has any effect.
         world = cell.kernel.world
-        if isinstance(world, ProcessWorld):
-            world.sim.closers.append(self.loop.unload)
-        elif isinstance(world, VirtualWorld):
-            world.virtual.closers.append(self.loop.unload)
+        self._networks: dict[tuple[str, int], Network] = {}
+        if isinstance(world, ProcessWorld | VirtualWorld):
+            heap = world.sim if isinstance(world, ProcessWorld) else world.virtual
+            heap.closers.append(self.loop.unload)
+            self._networks = heap.networks
+            self._networks[cell.name, self.loop.network.life] = self.loop.network
         elif isinstance(world, ReplayWorld):
             atexit.register(self.loop.unload)
         else:
@@ -194,14 +198,26 @@ class LoopHost:
         task.on_end = self._end_main
         self._run()
 
-    def run(self, function: Callable[..., object] | None = None, *values: object) -> None:
+    def run(self) -> None:
         """Run the loop for an input of its own, and then resume the handlers whose calls have ended."""
-        self._run(function, *values)
+        self._run()
         kernel = self._cell.kernel
         current = kernel.current
         while self._ended and self._cell.actor is self._actor:  # a handler may make the actor fail
             self._ended.pop(0)()
         kernel.current = current
+
+    def take(self, sender: str, packet: Packet) -> None:
+        """Give the network a packet. The seed draws whether the loop sees packets that wait together in one round."""
+        network = self.loop.network
+        network.take(sender, packet)
+        mailbox = self._cell.mailbox
+        has_more = self.reading("more", bool(mailbox) and isinstance(mailbox[0].message, Packet))
+        if has_more and self._gathers is None:
+            self._gathers = bool(network.rng.randrange(2))
+        if not (has_more and self._gathers):
+            self.run()
+        self._gathers = self._gathers if has_more else None
 
     def wake(self) -> None:
         """Run the loop for its timer."""
@@ -229,8 +245,8 @@ class LoopHost:
             self.wake_in(0)  # no other handler may run within this one
         return wait
 
-    def _run(self, function: Callable[..., object] | None = None, *values: object) -> None:
-        self.loop.run(function, *values)
+    def _run(self) -> None:
+        self.loop.run()
         if self._main_error is not None:
             raise self._main_error
 
@@ -344,6 +360,12 @@ class LoopHost:
                 halted_ports=network.public_ports() if network and other and other.missed is not None else None,
             )
         return PeerState(*self.reading("peer", tuple(state)))
+
+    def remains_of(self, actor: str, life: int, number: int, offset: int) -> Remains:
+        """Return what the end `number` of a connection has left from an offset on, when its actor ended."""
+        network = self._networks.get((actor, life))
+        stream = network and network.streams.get((self._cell.name, number))
+        return Remains(*self.reading("remains", tuple(stream.remains(offset) if stream else Remains())))
 
     def reading(self, source: str, value: Any) -> Any:
         """Return a value, or in a replay the one that was recorded."""

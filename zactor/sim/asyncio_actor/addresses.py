@@ -38,7 +38,7 @@ def named_by(host: str, actors: Iterable[str]) -> list[str]:
 @functools.lru_cache(maxsize=4096)
 def literal(host: str | None) -> str | None:
     """Return the address that a text spells, or None if the text is a name. Only IPv4 is simulated."""
-    host = _ALIASES.get(host or "", host or "")
+    host = _ALIASES.get((host or "").lower(), host or "")
     try:
         return socket.inet_ntoa(socket.inet_aton(host))
     except (OSError, ValueError):

@@ -27,18 +27,18 @@ from weakref import WeakKeyDictionary
 
 from zactor.errors import is_own_file
 from zactor.sansio.loop.set_order import NumberedGathering
-from zactor.sansio.loop.tasks import LoopFuture, LoopTask
+from zactor.sansio.loop.tasks import LoopCallback, LoopFuture, LoopTask
 from zactor.sim.asyncio_actor.failures import FailedFuture
 from zactor.sim.asyncio_actor.handles import ProgramHandle, ProgramTimer
 from zactor.sim.asyncio_actor.network import Network, Outside
 from zactor.sim.asyncio_actor.socket_loop import SocketLoop, collecting
 from zactor.sim.asyncio_actor.threads import THREAD_S_MAX, WorkerThreads
-from zactor.sim.guards.escapes import escape, is_of_python, place_of
+from zactor.sim.guards.escapes import escape, frames_of_program, is_of_python, place_of
 from zactor.sim.guards.programs import ProgramGuard
 from zactor.system.introspection.frames import PRIMITIVE_MODULES, as_coroutine, waiting_frames
 
-ROUNDS_MAX = 10_000
-"""So often the loop may rest and go on in one turn. More is spinning, as with a writer that never waits."""
+RESTS_MAX = 10_000
+"""So often the loop may rest and go on in one turn. More is spinning, as with a handler that fails again and again."""
 
 RECHECKS_MAX = 8
 """When the loop rests, it looks at so many of the failed futures that the program held, in turns."""
@@ -77,6 +77,7 @@ class ProgramLoop(SocketLoop):
     """The loop of the actor `name`."""
 
     is_eager_in_any_context = True
+    callbacks_factor = 4  # each round has an entry for its end
     slow_callback_duration = 0.1  # no callback takes any simulated time
 
     def __init__(self, name: str, owner: LoopOwner, rng: random.Random) -> None:
@@ -90,6 +91,7 @@ class ProgramLoop(SocketLoop):
         self._now_ns: int | None = None  # while `run` runs
         self._timers: list[tuple[int, int, Any]] = []  # a heap by time and order
         self._order = itertools.count()
+        self._round_end = LoopCallback(self._end_round, (), Context())
         self._failed: list[FailedFuture] = []  # since the loop last rested
         self._held: deque[FailedFuture] = deque()
         self._handler: Callable[..., object] | None = None
@@ -98,20 +100,15 @@ class ProgramLoop(SocketLoop):
         self._asyncgens: WeakKeyDictionary[Any, None] = WeakKeyDictionary()  # unlike a WeakSet, it keeps their order
 
     # --- for the actor
-    def run(self, first: Callable[..., object] | None = None, *values: object) -> None:
-        """Call a function on the loop, and the timers that are due, and go on until all tasks wait."""
+    def run(self) -> None:
+        """Run rounds until all tasks wait."""
         self._now_ns = self._owner.now_ns()
         try:
-            while self._timers and self._timers[0][0] <= self._now_ns:
-                self.ready.append(heapq.heappop(self._timers)[2])
-            if first is not None:
-                self.call_soon(first, *values)
             with self._guard:
-                for _ in range(ROUNDS_MAX):
+                for _ in range(RESTS_MAX):
+                    self.ready.append(self._round_end)
                     self.run_ready()
-                    self.poll()
-                    if not self.ready:
-                        self._report_failed()
+                    self._report_failed()
                     if not self.ready or self.failure is not None:
                         break
                 else:
@@ -121,6 +118,15 @@ class ProgramLoop(SocketLoop):
             self._plan_timer(self._now_ns)
         finally:
             self._now_ns = None
+
+    def _end_round(self) -> None:
+        """Queue the ready sockets and the due timers, as asyncio does between two rounds."""
+        assert self._now_ns is not None
+        self.poll()
+        while self._timers and self._timers[0][0] <= self._now_ns:
+            self.ready.append(heapq.heappop(self._timers)[2])
+        if self.ready[-1] is not self._round_end:
+            self.ready.append(self._round_end)
 
     def add_task(self, coroutine: Any) -> LoopTask:
         """Make a task for the `run` that the caller is about to begin."""
@@ -186,6 +192,12 @@ class ProgramLoop(SocketLoop):
         if not (collecting or self.is_unloaded):
             self.create_task(as_coroutine(generator.aclose()))
 
+    def note_task(self, task: LoopTask, maker: FrameType) -> None:
+        """Note the program's line for a task that runs a coroutine of asyncio, such as `open_connection`."""
+        frame = getattr(task.get_coro(), "cr_frame", None)
+        if frame is not None and is_of_python(frame) and (frames := frames_of_program(maker)):
+            task.place = place_of(frames)
+
     def note_error(self, future: Future[Any]) -> None:
         """Remember a task that has failed. `gather` reads the errors of its tasks, so its future stands for them."""
         if isinstance(future, LoopTask) and isinstance(future.unread_error, SystemExit):
@@ -246,7 +258,10 @@ class ProgramLoop(SocketLoop):
         """Plan a call at a time of the actor's clock."""
         timer = ProgramTimer(when, callback, args, self, context)
         if when != math.inf:
-            heapq.heappush(self._timers, (math.ceil(max(0, when) * 1e9), next(self._order), timer))
+            due_ns = math.ceil(max(0, when) * 1e9)
+            if self._now_ns is not None and when <= self._now_ns / 1e9:  # the rounding must not put it off
+                due_ns = min(due_ns, self._now_ns)
+            heapq.heappush(self._timers, (due_ns, next(self._order), timer))
             self.check_caller()
         return timer
 

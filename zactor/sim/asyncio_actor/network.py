@@ -27,10 +27,10 @@ from zactor.sim.asyncio_actor.addresses import (
     text_of,
 )
 from zactor.sim.asyncio_actor.packets import Accept, Connect, Datagram, Packet, Receipt, Reset, Segment, Unreachable
+from zactor.sim.asyncio_actor.streams import REFUSAL_S, Remains, Stream
 
 if TYPE_CHECKING:
     from zactor.sim.asyncio_actor.ports import Port
-    from zactor.sim.asyncio_actor.streams import Stream
 
 FREE_PORTS = range(32768, 61000)
 """The ports that Linux chooses from."""
@@ -80,6 +80,9 @@ class Outside(Protocol):
 
     def state_of(self, actor: str) -> PeerState:
         """Return whether an actor runs, and can be reached."""
+
+    def remains_of(self, actor: str, life: int, number: int, offset: int) -> Remains:
+        """Return what an end of a connection has left from an offset on, when its actor ended."""
 
     def actors(self) -> list[str]:
         """Return the names of the topology's actors."""
@@ -223,6 +226,9 @@ class Network:
         faults = PathFaults() if actor == self.name else self.outside.faults_to(actor)
         if self._happens(faults.loses):
             self.outside.note_fault("lose", actor, datagram)
+            state = self.outside.state_of(actor) if datagram.wants_refusal else None
+            if state and not state.life and state.hears and state.is_heard:  # its system answers for it
+                self.call_later(REFUSAL_S, self.take, actor, Unreachable(source=datagram.source, to=datagram.to))
             return
         if self._happens(faults.doubles):
             self.outside.note_fault("double", actor, datagram)
@@ -240,12 +246,12 @@ class Network:
         return percent > 0 and self.rng.randrange(100) < percent
 
     def plan_flush(self, stream: Stream) -> None:
-        """Have a stream send when the loop next rests. So several writes may arrive as one."""
+        """Have a stream send at the end of the loop's round. So several writes may arrive as one."""
         self._unsent[stream] = None
         self._loop.check_caller()
 
     def flush(self) -> None:
-        """Send what the streams have got since the loop last rested."""
+        """Send what the streams have got in this round."""
         streams = self._unsent
         self._unsent = {}
         for stream in streams:

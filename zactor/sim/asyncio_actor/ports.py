@@ -88,6 +88,7 @@ class Port:
         options = self.options
         probes = Keepalive(options["TCP_KEEPIDLE"], options["TCP_KEEPINTVL"] * options["TCP_KEEPCNT"])
         if self.stream is not None:
+            self.stream.resets_at_exit = not self.descriptors or bool(options["SO_LINGER"] and not self.linger_s)
             self.stream.configure(
                 options["SO_SNDBUF"], options["SO_RCVBUF"], probes if options["SO_KEEPALIVE"] else None
             )
@@ -169,10 +170,10 @@ class Port:
         datagram = Datagram(name=name, source=text_of(own), to=text_of(to), data=data, wants_refusal=self.peer == to)
         self.network.send_datagram(self.network.owner_of(to[0]), datagram)
 
-    def close(self, *, resets: bool = False) -> None:
+    def close(self) -> None:
         """Free the port, end the connection, and reset those that nobody has accepted."""
         self.network.unbind(self)
         while self.accepted:
-            self.accepted.popleft().close(resets=True)
+            self.accepted.popleft().close()
         if self.stream is not None:
-            self.stream.close(resets=resets or bool(self.options["SO_LINGER"] and not self.linger_s))
+            self.stream.close(resets=self.stream.resets_at_exit)

@@ -57,6 +57,8 @@ class _Repeatable:
     def __hash__(self) -> int:
         return self._sock_fd
 
+    simulated_number = property(__hash__)
+
     def __del__(self) -> None:
         """Leave the socket open."""
 
@@ -107,7 +109,7 @@ class _Watch:
 
 
 class SocketLoop(DrivenLoop):
-    """A loop with descriptors. A subclass sets `network`, and calls `poll` whenever all tasks wait."""
+    """A loop with descriptors. A subclass sets `network`, and calls `poll` after each round."""
 
     network: Network
     _debug = False

@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 import functools
 import operator
+import os
 import socket
 import struct
 from collections.abc import Callable, Iterable
@@ -94,7 +95,8 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
             raise TypeError("AF_INET address must be a pair (host, port)")
         if not 0 <= operator.index(address[1]) <= 0xFFFF:
             raise OverflowError("port must be 0-65535.")
-        host = self.loop.network.resolve("255.255.255.255" if address[0] == "<broadcast>" else address[0])[0]
+        name = os.fsdecode(address[0])
+        host = self.loop.network.resolve("255.255.255.255" if name == "<broadcast>" else name)[0]
         if host == "255.255.255.255" or int(host.partition(".")[0]) in _MULTICAST:
             raise self.loop.refusal("a broadcast or multicast")
         return host, address[1]
@@ -208,6 +210,7 @@ class ProgramSocket(_Socket):  # type: ignore[misc]
         self._check_ready(0, is_ready=self.port.is_readable())
         accepted = self._sibling(self.port.accepted.popleft())
         accepted.proto = self.proto
+        accepted.port.apply_options()
         return accepted, accepted._stream().other  # noqa: SLF001
 
     def connect(self, address: Any, /) -> None:

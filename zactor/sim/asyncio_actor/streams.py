@@ -58,6 +58,14 @@ class Keepalive(NamedTuple):
     probing_s: int
 
 
+class Remains(NamedTuple):
+    """What the system of an ended process still sends: the `rest` of a stream, and then its end or a reset."""
+
+    rest: bytes = b""
+    resets: bool = True
+    received: int = 0
+
+
 class Stream:
     """The end `number` of a connection with the actor `peer`. The end with the even number opens it."""
 
@@ -74,6 +82,7 @@ class Stream:
         self._keepalive: Keepalive | None = None
         self._silence: tuple[float, float] | None = None  # its limit and its beginning
         self._send_bytes = self._receive_bytes = self._peer_receive_bytes = BUFFER_BYTES
+        self.resets_at_exit = False  # nobody has accepted it, or it lingers for no time
         self.time_wait_until_s = 0.0
         self._is_closed = False
         self._peer_state = network.outside.state_of(peer)  # when the connection was opened
@@ -216,15 +225,28 @@ class Stream:
             if self._keepalive is not None:
                 self._network.call_later(self._keepalive.idle_s, self.ask)
         elif now.life != before.life:
-            # Linux resets if the process had bytes to read, and else ends the stream. Nobody here knows which it was.
-            may_have_bytes = self._sent > self._read_by_peer
-            if self._is_closed or not self._is_accepted or (may_have_bytes and self._network.rng.randrange(2)):
-                self._take_reset()
-            else:
-                self._has_peer_ended = self._has_eof = True
-                self._read_by_peer = self._sent
+            self._take_remains(
+                self._network.outside.remains_of(self.peer, before.life, self.number ^ 1, self._received)
+            )
         elif now.cuts != before.cuts:
             self.break_off()
+
+    def remains(self, offset: int) -> Remains:
+        """Return what the system would still send from an offset on, if the process ended now."""
+        sent = b"".join(each.data for each in self._unconfirmed if isinstance(each, Segment) and each.offset >= offset)
+        resets = bool(self._incoming) or (self.resets_at_exit and not self._is_closed)
+        return Remains(sent + bytes(self._outgoing), resets, self._received)
+
+    def _take_remains(self, remains: Remains) -> None:
+        self._incoming += remains.rest
+        self._received += len(remains.rest)
+        # Bytes on their way may have come before the end, and then were unread.
+        is_unread = self._sent > remains.received and self._network.rng.randrange(2)
+        if self._is_closed or not self._is_accepted or ((remains.resets or is_unread) and not self._has_eof):
+            self._take_reset()
+        else:
+            self._has_peer_ended = self._has_eof = True
+            self._read_by_peer = self._sent
 
     def break_off(self) -> None:
         """Reset both ends of the connection."""
@@ -314,7 +336,7 @@ class Stream:
         self._names.append((self._named, self._network.outside.name_of(data)))
 
     def write(self, data: bytes) -> int:
-        """Take as many bytes as the window allows. They leave when the loop next rests."""
+        """Take as many bytes as the window allows. They leave at the end of the round."""
         if self.is_reset or self._has_written_eof:
             raise os_error(self.take_error() or errno.EPIPE)
         if unnamed := data[self._named - self._sent - len(self._outgoing) :]:

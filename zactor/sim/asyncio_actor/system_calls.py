@@ -6,6 +6,7 @@ gets the real function.
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import functools
 import ipaddress
@@ -152,11 +153,24 @@ def _getsignal(loop: Any, number: int) -> Any:
 
 def _signal(loop: Any, number: int, handler: object) -> Any:
     """Note a handler, which is never called. The real signals belong to the simulator."""
+    if asyncio._get_running_loop() is None:  # noqa: SLF001 - in the function of a thread
+        raise ValueError("signal only works in main thread of the main interpreter")
     if number in (signal.SIGKILL, signal.SIGSTOP):
         raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
     earlier = _getsignal(loop, number)
     loop.signal_handlers[number] = handler
     return earlier
+
+
+def _all_tasks(own: Any, loop: Any = None, *, real: Any = asyncio.all_tasks) -> set[Any]:
+    """Return a set whose order does not depend on the tasks of other loops."""
+    return set(sorted(real(loop or own), key=hash))  # noqa: C414
+
+
+def _hash_writer(writer: asyncio.StreamWriter) -> int:
+    """Give a set of a program's writers the same order in each run."""
+    number: int = getattr(vars(writer).get("_transport"), "simulated_number", 0)
+    return number or object.__hash__(writer)
 
 
 _SIMULATED: list[tuple[Any, str, Callable[..., Any]]] = [
@@ -169,6 +183,7 @@ _SIMULATED: list[tuple[Any, str, Callable[..., Any]]] = [
     (socket, "dup", lambda loop, number: loop.new_descriptor(_port_of(loop, number))),
     (socket, "socketpair", functools.partial(_refuse, "a socket of Unix")),
     (vars(selectors)["_BaseSelectorImpl"], "register", functools.partial(_refuse, "a selector of its own")),
+    (asyncio, "all_tasks", _all_tasks),
     (select, "select", _select),
     (select, "poll", _Poll),
 ]
@@ -198,6 +213,7 @@ def _switch(real: Any, simulated: Callable[..., Any], is_meant: Callable[[FrameT
 @functools.cache
 def install() -> None:
     """Let programs have the simulated functions from now on."""
+    setattr(asyncio.StreamWriter, "__hash__", _hash_writer)  # noqa: B010
     signals = sys.modules["_signal"]
     for name, simulated in (("getsignal", _getsignal), ("signal", _signal)):
         setattr(signals, name, _switch(getattr(signals, name), simulated, _is_not_of_zactor))

@@ -59,8 +59,6 @@ class WorkerThreads:
         return future
 
     def _work(self, future: LoopFuture, span_s: float, function: Callable[..., Any], values: tuple[Any, ...]) -> None:
-        if future.cancelled():
-            return
         try:
             with self._as_other_thread():
                 result = function(*values)

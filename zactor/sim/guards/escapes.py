@@ -154,7 +154,7 @@ class Program(Protocol):
 
     base: FrameType | None
     host_name: str
-    loop: object
+    loop: Any
 
     def sample(self, interrupted: FrameType) -> None:
         """Raise if the program spins."""
@@ -595,8 +595,10 @@ def frames_of_program(frame: FrameType | None) -> list[FrameType] | None:
 def place_of(frames: Sequence[FrameType]) -> str:
     """Return the line of the first frame, and that of its nearest caller in a user's file, for the start of a sentence.
 
-    A function of Python that a loop calls has no frame.
+    A function of Python that a loop calls has no frame. In a task, the line that has made the task stands for it.
     """
+    if not frames and programs and (place := getattr(programs[-1].loop.task, "place", "")):
+        return place
     users = (each for each in frames if is_users_file(each.f_code.co_filename))
     places = [
         f"{each.f_code.co_filename}:{each.f_lineno}"

@@ -12,9 +12,14 @@ import signal
 import sys
 import threading
 import traceback
+from _thread import start_new_thread
 from collections.abc import Callable
 from contextlib import suppress
-from signal import setitimer  # under this name it has no guard, which each run of a loop would pay for
+from signal import (  # under these names they have no guard, which each run of a loop would pay for
+    pthread_kill,
+    setitimer,
+)
+from time import process_time
 from types import CodeType, FrameType
 
 from zactor.errors import is_own_file
@@ -29,7 +34,13 @@ SPIN_S = 3.0
 SPIN_AGAIN_S = 0.3
 """The limit for a function that has spun before. Each replica and each rerun of a failed seed comes there again."""
 
+LOOK_S = 0.25
+IDLE_CPU_S = 0.002
+"""A program that stays at one instruction for `LOOK_S`, and uses less CPU time than this, is blocked."""
+
 _spinners: set[CodeType] = set()
+_watching = threading.Lock()  # held while the thread of `_sample_while_blocked` runs
+_blocked: list[object] = []  # has an element while the program stands still
 
 _LOOPS = (ast.While, ast.For, ast.AsyncFor)
 
@@ -56,6 +67,8 @@ class ProgramGuard:
         self._has_timer = threading.current_thread() is threading.main_thread() and _take_signal()
         if self._has_timer:
             setitimer(signal.ITIMER_VIRTUAL, SAMPLE_S, SAMPLE_S)
+            if _watching.acquire(blocking=False):
+                start_new_thread(_sample_while_blocked, (threading.get_ident(),))
 
     def __exit__(self, *_: object) -> None:
         if self._has_timer:
@@ -82,8 +95,12 @@ class ProgramGuard:
         file = frame.f_code.co_filename
         lines = self._lines[frame]
         place = f"{file}:{_loop_around(file, lines[len(lines) // 2 :])}"  # the first samples may be before the loop
+        what = "spins without waiting"
         because = "an await of something that is ready, such as a read at the end of a stream, does not wait"
-        self._on_spin(escape(f"{place} spins without waiting, and no simulated time passes meanwhile; {because}"))
+        if _blocked:
+            what = "blocks"
+            because = "nothing else runs during a wait for a lock or a queue of threads, so use those of asyncio"
+        self._on_spin(escape(f"{place} {what}, and no simulated time passes meanwhile; {because}"))
         raise Spinning
 
 
@@ -94,6 +111,26 @@ def _loop_around(file: str, lines: list[int]) -> int:
         loops = (each for each in ast.walk(ast.parse("".join(linecache.getlines(file)))) if isinstance(each, _LOOPS))
         starts = [each.lineno for each in loops if each.lineno <= min(lines) and max(lines) <= (each.end_lineno or 0)]
     return max(starts, default=lines[-1])
+
+
+def _sample_while_blocked(main: int) -> None:
+    """Sample a program that stands still, which its timer of CPU time never does. End when no program runs."""
+    never = threading.Lock()
+    never.acquire()
+    before = None
+    cpu_s = process_time()
+    while not never.acquire(timeout=SAMPLE_S if _blocked else LOOK_S) and programs:
+        frame = sys._current_frames()[main]
+        place = id(frame), frame.f_lasti
+        del frame
+        is_idle = bool(_blocked) or process_time() - cpu_s < IDLE_CPU_S
+        _blocked[:] = [place] if place == before and is_idle else []
+        cpu_s = process_time()
+        if _blocked:
+            pthread_kill(main, signal.SIGVTALRM)
+        before = place
+    _blocked.clear()
+    _watching.release()
 
 
 def _on_signal(_number: int, frame: FrameType | None) -> None:
