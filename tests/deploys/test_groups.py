@@ -143,6 +143,22 @@ def test_a_deploy_stops_at_the_first_peer_that_answers_differently(kind: str) ->
 
 
 @pytest.mark.parametrize("kind", ["raft", "paxos"])
+def test_a_deploy_fails_if_it_leaves_different_states_behind_equal_answers(kind: str) -> None:
+    with running(kind) as project:
+        before = project.pids()
+        project.edit("meter.py", "+= int(body)", "+= 2 * int(body)")
+        project.edit("meter.py", "class Meter", "import time\ntime.sleep(1)\nclass Meter")
+        deploy = project.place.start("cd project; exec zactor up --code 2>&1")
+        until(lambda: project.pids() != before)
+        submit(project, b"1")
+        project.zactor(f"{kind} snapshot meter", None)  # else each peer would apply the command again, with new code
+
+        said = deploy.communicate()[0].decode()
+
+        assert (deploy.returncode, "its state differs" in said) == (1, True), said
+
+
+@pytest.mark.parametrize("kind", ["raft", "paxos"])
 def test_a_halted_group_restarts_together_with_code_that_gets_through_its_log(kind: str) -> None:
     with running(kind) as project:
         submit(project, b"1")

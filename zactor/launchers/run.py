@@ -211,6 +211,7 @@ class Run(Processes):
     ) -> RequestOutcome:
         """Restart one process after the other by `take_turn`, and remove each from `turns`. Stop at a failure."""
         taken = RequestOutcome()
+        restarted = [name for turn in turns.values() for name in turn]
         for process, names in list(turns.items()):
             outcome = await groups.release(names)
             if not outcome.failed:
@@ -225,7 +226,7 @@ class Run(Processes):
                 self.halts.note(self.down & outcome.failed.keys(), [*outcome.failed, *waiting])
                 return taken.and_then(not_restarted(turns, outcome, next(iter(outcome.failed))))
             taken = taken.and_then(outcome)
-        return taken
+        return taken.and_then(await groups.await_peers(restarted))  # only peers with the same code compare digests
 
     async def use_code(self, codes: Mapping[str, str], timeout_s: float) -> RequestOutcome:
         """Give processes other kept code without a restart, when all earlier operations have ended."""

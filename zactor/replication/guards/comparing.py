@@ -131,6 +131,16 @@ class Comparison:
             else:
                 self._differ(own, tuple(sorted(against)), is_tie=2 * rival_count <= 1 + len(theirs))
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether a digest of this peer has been judged beside those of all peers with its code."""
+        own, alike = self._judged
+        shared = {each.subject for each in own.digests}
+        for report in self.others.values():
+            if report.code == own.code:
+                shared &= {each.subject for each in report.digests} if report in alike else set()
+        return bool(shared) and not self._tied_ns
+
     def _agree(self, own: StateDigest) -> None:
         known = self.difference
         if known is None or (own.index >= known.last_index and own.part == known.part):

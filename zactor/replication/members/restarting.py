@@ -38,6 +38,9 @@ LAG_NS_MAX = 10**9
 CAUGHT_UP_NS = 5 * 10**9
 """The time for which it then counts as caught up. A peer that hangs delays the launcher's next question by seconds."""
 
+COMPARING_NS_MAX = 5 * 10**9
+"""The longest wait for digests at the end of a deploy. Those of a large state, or of a slow machine, take longer."""
+
 HANDOVER_TIMEOUTS = 4
 """Election timeouts after which a leader restarts without a successor. It may be the only proposer."""
 
@@ -65,6 +68,7 @@ class RestartReadiness:
     _caught_up: tuple[str, int] = ("", 0)  # with which leader, and until when that counts
     _uncompared: int = 0  # the first index whose result was not compared yet
     _code_without_results: int | None = None  # the mark of a leader whose version of zactor keeps no results
+    _mixed_ns: int | None = None  # when a launcher last asked while a peer had other code
     _handover: tuple[object, int] = (None, 0)  # the leadership that is being handed over, and until when
 
     def standing(self, going: Collection[str]) -> PeerStanding:
@@ -84,6 +88,9 @@ class RestartReadiness:
         elif self._definer.is_due and not going:  # a command that ends before the upgrade could not report its failure
             word = "wait"
             text = "its version or its settings are not in force yet"
+        elif not going and self._awaits_digests():
+            word = "wait"
+            text = "its state has not been compared with those of its peers since they have the same code"
         elif member.is_serving:
             word, text = self._do_without(going)
         else:
@@ -99,6 +106,15 @@ class RestartReadiness:
             code=self._digests.code,
             log_size=self._files.grown,
         )
+
+    def _awaits_digests(self) -> bool:
+        """Return whether a deploy has just ended. Old and new code may have left other states, with equal results."""
+        comparison = self._digests.comparison
+        if any(each.code not in (0, comparison.own.code) for each in comparison.others.values()):
+            self._mixed_ns = self._member.now_ns()
+            return False
+        is_recent = self._mixed_ns is not None and self._member.now_ns() < self._mixed_ns + COMPARING_NS_MAX
+        return is_recent and bool(comparison.own.code) and not comparison.is_settled
 
     # --- at the leader
     def _do_without(self, going: Collection[str]) -> tuple[Literal["yes", "no", "wait"], str]:
