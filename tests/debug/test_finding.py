@@ -11,13 +11,13 @@ import pytest
 
 from tests.support.core_alone import HAS_PLATFORM
 from zactor import Actor, Message, Ref, on
-from zactor.cli.replaycode import Project
 from zactor.debug.replays.replay import Replay
 from zactor.debug.replays.whatif import WhatIf
 from zactor.debug.request.tree import RequestTree
 from zactor.debug.runs.requests import RequestMessages
 from zactor.debug.runs.run import RunFolder
 from zactor.debug.runs.trace import MISSES_MAX, Traces
+from zactor.deploys.recorded_code import Project
 from zactor.errors import UserError
 from zactor.logs.reading.where import WhereCondition
 from zactor.message import Opaque, format_id
@@ -338,7 +338,7 @@ def test_the_code_of_a_renamed_package_is_imported_under_the_name_that_it_had(tm
     node = Instance("app", "app", "./app.py:App", "/gone/as_it_ran", {}, {}, None)
     recording = Recording("p", [(0, [HEAD, FORMAT, "p", 1, {"instances": [msgspec.to_builtins(node)]}])], True)
 
-    with Project(str(folder / "topology.yaml"), tmp_path) as project:
+    with Project(str(folder / "topology.yaml"), tmp_path, print) as project:
         kind, _ = project.kind_of(recording, "app")
         asyncio.get_running_loop()  # as clients of libraries do in an `on_start`
 

@@ -18,13 +18,13 @@ from zactor.cli.commands.runs import recordings_of
 from zactor.cli.common import DIFFERS, FAILED, OK, print_json, say
 from zactor.cli.parsing.message_args import with_fields
 from zactor.cli.parsing.selection import note_of
-from zactor.cli.replaycode import Project, instances_of
 from zactor.debug.replays.alone import OnLog
 from zactor.debug.replays.log_fields import FieldReport, LogFieldComparison
 from zactor.debug.replays.outcome import AN_INPUT, ReplayOutcome, Stopped
 from zactor.debug.replays.watch import ChangeWatch
 from zactor.debug.replays.whatif import WhatIfEffect
 from zactor.debug.runs.coverage import first_turn_ns
+from zactor.deploys.recorded_code import Project, instances_of
 from zactor.errors import UserError
 from zactor.logs.reading.runlog import moment
 from zactor.message import format_id

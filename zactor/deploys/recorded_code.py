@@ -18,7 +18,6 @@ from typing import Self
 import msgspec
 
 from zactor.actor import Actor
-from zactor.cli.common import say
 from zactor.deploys.code import kept_code, kept_imports
 from zactor.deploys.code.kept_code import KeptCode
 from zactor.deploys.releases.store import ReleaseStore
@@ -33,6 +32,7 @@ from zactor.topology.plugins import main_file, registry
 from zactor.topology.plugins.apart import import_as_launched, quietly
 from zactor.values.storing import droppable_fields
 from zactor.values.storing.main_names import MAIN
+from zactor.values.texts.text import Say
 
 
 def instances_of(recording: Recording) -> list[Instance]:
@@ -61,7 +61,8 @@ def _script_with(name: str, folders: list[Path]) -> Path:
 class Project:
     """A context in which the code of a recorded run can be imported. `topology` is the value of `-t`."""
 
-    def __init__(self, topology: str | None, run: Path, *, has_recorded_code: bool = False) -> None:
+    def __init__(self, topology: str | None, run: Path, say: Say, *, has_recorded_code: bool = False) -> None:
+        self._say = say
         self._run = run
         self._has_recorded_code = has_recorded_code
         self._has_said_other_code = False
@@ -120,7 +121,7 @@ class Project:
         with contextlib.suppress(UserError):
             code = self._kept(*self._recorded)
             if any(not os.path.isfile(path) or Path(path).read_bytes() != code.content_of(path) for path in code.files):
-                say("your files differ from the code that was recorded; replay that code with --recorded-code")
+                self._say("your files differ from the code that was recorded; replay that code with --recorded-code")
                 self._has_said_other_code = True
 
     def _choose_code(self, recording: Recording, instance: Instance) -> None:
@@ -140,7 +141,7 @@ class Project:
             self._use_code(self._kept(name, folder))
 
     def _kept(self, name: str, folder: Path) -> KeptCode:
-        file = ReleaseStore(Home(self._run.parent.parent, ""), say).code_file(name)
+        file = ReleaseStore(Home(self._run.parent.parent, ""), self._say).code_file(name)
         if not file.exists():
             raise UserError(
                 f"cannot replay with the recorded code: the saved copy of that code is no longer kept here ({file} is "

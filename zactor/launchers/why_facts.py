@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from zactor.cli.client import connect_to
-from zactor.cli.commands.runs import fetch_hosts
-from zactor.cli.output.gaps import RAW_OUTPUT
 from zactor.clients.node_states import ANSWER_S, SILENT, NodeRow, reports_in, states
 from zactor.clients.topology_client import TopologyClient
 from zactor.debug.diagnosis.excerpt import LogExcerpt
@@ -24,6 +23,7 @@ from zactor.kernel.formats.wire import InspectWork
 from zactor.kernel.formats.work import THREADS_LEFT, ActorWork
 from zactor.launchers.processes import file_stem
 from zactor.live.home.folders import Home
+from zactor.logs.reading.runlog import RAW_OUTPUT
 from zactor.recording.vitals import vitals_in
 from zactor.system.processes import is_stopped
 from zactor.topology.model import Topology
@@ -35,6 +35,8 @@ STACK_S = 1.5
 CLOCK_DOUBT_NS = 10**9
 """A clock that is off by less than this, beyond the time that its answer took, counts as right."""
 
+Connect: TypeAlias = Callable[[Home], AbstractAsyncContextManager[TopologyClient]]
+
 
 class RunFacts(NamedTuple):
     """The facts of a run, the rows of `ps` by node, and the part of the log that was read."""
@@ -44,11 +46,21 @@ class RunFacts(NamedTuple):
     log: LogExcerpt
 
 
-def collect(live: Home | None, run: Path, processes: dict[str, str], node: str = "") -> RunFacts:
-    """Gather all that is known of a run. `live` is None if it has ended, and `node` is the node in question."""
+def collect(
+    live: Home | None,
+    run: Path,
+    processes: dict[str, str],
+    node: str,
+    connect: Connect,
+    fetch_logs: Callable[[Home, Path], None],
+) -> RunFacts:
+    """Gather all that is known of a run. `live` is None if it has ended, and `node` is the node in question.
+
+    `fetch_logs` brings the logs of other hosts.
+    """
     facts = TopologyFacts(processes, vitals=vitals_in(run))
     _add_topology(run, facts)
-    rows = [] if live is None else asyncio.run(_ask(live, facts))
+    rows = [] if live is None else asyncio.run(_ask(connect(live), facts))
     silent = {row["process"]: row for row in rows if facts.nodes[row["node"]].state in SILENT}
     own = [
         process + suffix for each, process in processes.items() if is_within(each, node) for suffix in ("", RAW_OUTPUT)
@@ -60,7 +72,7 @@ def collect(live: Home | None, run: Path, processes: dict[str, str], node: str =
     if live is not None and unheard - stalled.blocked.keys() - stalled.printed.keys():
         time.sleep(STACK_S)
         if all(row["state"] != "away" for row in rows):
-            fetch_hosts(live, run, only_logs=True)
+            fetch_logs(live, run)
         log = LogExcerpt(run, READ_EVENTS, node, own)
     facts.read(log.events)
     for process, row in silent.items():
@@ -83,8 +95,8 @@ def _add_topology(run: Path, facts: TopologyFacts) -> None:
                     facts.durable.add(each.name)
 
 
-async def _ask(home: Home, facts: TopologyFacts) -> list[NodeRow]:
-    async with connect_to(home) as client:
+async def _ask(connection: AbstractAsyncContextManager[TopologyClient], facts: TopologyFacts) -> list[NodeRow]:
+    async with connection as client:
         asked_ns = time.time_ns()
         rows, answers = await states(client)
         facts.processes |= {row["node"]: row["process"] for row in rows}

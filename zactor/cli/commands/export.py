@@ -7,8 +7,7 @@ import contextlib
 import re
 import secrets
 import sys
-from collections.abc import Callable, Collection, Iterable, Iterator
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -36,14 +35,12 @@ from zactor.cli.common import (
     seconds,
 )
 from zactor.cli.parsing.run_args import need_numpy, place_of, read_run, times_of, write_pieces
-from zactor.deploys.checks.state_checks import state_checks
-from zactor.deploys.rollout.changes import is_named
 from zactor.errors import UserError
-from zactor.kubernetes.checks import advice_on_image, going_instances, of_quorums, problems, why_not_drained
+from zactor.kubernetes.checks import advice_on_image, of_quorums, problems
+from zactor.kubernetes.export_checks import going_with_shards, reasons_of_state
 from zactor.kubernetes.exportfiles import OBJECT_KINDS, ManifestFiles, advice_on_leftovers, names_of, write_all
 from zactor.kubernetes.inside import KEYS, Keys
 from zactor.kubernetes.kubectl import Declined, Kubectl
-from zactor.kubernetes.layout import LAUNCHER, name_of
 from zactor.kubernetes.manifests import SECRET_FILE, Manifests, Object, Options, as_yaml
 from zactor.kubernetes.saves import add_cron_job
 from zactor.kubernetes.witnesses import released
@@ -58,12 +55,9 @@ from zactor.live.interpreter.commandline import hide_overrides
 from zactor.live.net.curve import new_secret
 from zactor.live.output.telemetry import missing_sdk
 from zactor.servers.http.tokens import is_token
-from zactor.topology.instances import workflows_in
 from zactor.topology.model import Topology
 from zactor.values.texts.text import shown
 from zactor.version import VERSION
-
-app = typer.Typer(no_args_is_help=True)
 
 NOT_ASKED = (
     "--offline: did not look at the cluster, so two checks were skipped: that the cluster can run the manifests, and "
@@ -83,6 +77,9 @@ SaveEveryOption = Annotated[
         "--save-every", metavar="DURATION", help="The time between two backups. With 1d, the backup is made at 03:00."
     ),
 ]
+
+
+app = typer.Typer(no_args_is_help=True)
 
 
 @app.callback()
@@ -162,7 +159,7 @@ def kubernetes(
     home = home_for(topology, folder)
     target = f"kubernetes-{namespace}".rstrip("-")
     kubectl = None if offline else _cluster(namespace)
-    going, undrained = _going(topology, kubectl, namespace, discard_state or ())
+    going, undrained = going_with_shards(topology, kubectl, namespace, discard_state or ())
     found, notes = _tried(lambda: check_export(home, topology, target, discard_state or (), going))
     found += undrained
     try:
@@ -206,7 +203,9 @@ def kubernetes(
             before = names_of(applied)
             found += () if yes else of_quorums(made, objects, applied, kubectl.get("pods", made.selector))
             if applied:
-                found += _stranded(topology, kubectl, [*(discard_state or ()), *(adopt_state or ())], notes, yes=yes)
+                found += reasons_of_state(
+                    topology, kubectl, [*(discard_state or ()), *(adopt_state or ())], notes, yes=yes
+                )
     _refuse(found)
 
     place.write(texts)
@@ -225,57 +224,6 @@ def kubernetes(
         say(NOT_ASKED)
     for line in (*notes, *made.warnings, *advice_on_leftovers(made, before, names_of(objects))):
         say(line)
-
-
-def _going(
-    topology: Topology, kubectl: Kubectl | None, namespace: str, discard: Collection[str]
-) -> tuple[list[str], list[str]]:
-    """Return the instances of sharded nodes that an export removes, and a problem if they still have shards."""
-    if kubectl is None:
-        return [], []
-    try:
-        going = going_instances(topology, kubectl)
-    except UserError:  # the later checks name a bad name, or a cluster that does not answer
-        return [], []
-    kept = [name for name in going if name not in discard]
-    problem = why_not_drained(topology, kubectl, kept, namespace) if kept else ""
-    return going, [problem] if problem else []
-
-
-def _stranded(
-    topology: Topology, kubectl: Kubectl, given_up: Collection[str], notes: list[str], *, yes: bool
-) -> list[str]:
-    """Try the new code on the cluster's attributes and waiting runs, and return the reasons to refuse the export.
-
-    Runs that a lower retention would erase are a reason only without `yes`. Warnings are added to `notes`.
-    """
-    launcher = f"deployment/{name_of(topology.name, LAUNCHER)}"
-
-    def output_of(*words: str) -> bytes:
-        return kubectl.run("exec", launcher, "--container=zactor", "--", "zactor", *words).encode()
-
-    durable = [name for name, node in topology.nodes.items() if node.has_durable_state]
-    if not (durable := [name for name in durable if not is_named(topology, name, given_up)]):
-        return []
-    try:
-        objections = state_checks().try_tables(
-            topology, durable, output_of("state", "query", "--json", "--timeout=55s")
-        )
-    except UserError as problem:
-        objections = dict.fromkeys(durable, f"zactor cannot check the code against the cluster's state: {problem}")
-    losses: list[str] = []
-    if nodes := [node for node in workflows_in(topology) if node in durable and node not in objections]:
-        export = partial(output_of, "workflow", "export")
-        warnings, of_runs, losses = state_checks().try_exported_runs(
-            topology, nodes, export, "the answer of the launcher"
-        )
-        notes.extend(warnings)
-        objections |= of_runs
-    found = [f"{objection}; or go on anyway: --adopt-state {node}" for node, objection in objections.items()]
-    if yes:
-        notes.extend(losses)
-        return found
-    return found + [f"{loss}; put the old retention back, or accept it with --yes" for loss in losses]
 
 
 def _tried(check: Callable[[], list[str]]) -> tuple[list[str], list[str]]:

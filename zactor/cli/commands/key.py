@@ -8,7 +8,7 @@ import re
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated, NamedTuple, get_args
+from typing import Annotated, get_args
 
 import msgspec
 import typer
@@ -28,10 +28,11 @@ from zactor.cli.common import (
 from zactor.cli.parsing.flags import ONLY, Commands, TopologyFlags
 from zactor.errors import UserError
 from zactor.kernel.connections.rights import RIGHTS, Right, Rights
-from zactor.launchers.control import Admit, RevokeRequest, ask_launcher
+from zactor.launchers.control import Admit, RevokeRequest
+from zactor.launchers.key_store import KeyStore
 from zactor.live.home import client_keys
 from zactor.live.home.address_books import BOOK
-from zactor.live.home.folders import KEY_SUFFIX, Home, NotRunning, command_name
+from zactor.live.home.folders import KEY_SUFFIX, NotRunning, command_name
 from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.world import Book
 from zactor.servers.http.tokens import hash_of_token, is_token, new_token
@@ -139,7 +140,7 @@ def new(
         say(f"{file} is valid only until {place.home.name} is started again; {hint}")
 
 
-def _new_token(place: _KeyStore, rights: Rights, file: Path | None) -> None:
+def _new_token(place: KeyStore, rights: Rights, file: Path | None) -> None:
     """Make a token, and print it or write it to a file. The topology stores only the token's hash."""
     if rights.may_erase:
         raise UserError(
@@ -167,7 +168,7 @@ def _new_token(place: _KeyStore, rights: Rights, file: Path | None) -> None:
     say(f"{rights.name}: {rights}; send the token as `Authorization: Bearer TOKEN`. It is not shown again")
 
 
-def _issue(place: _KeyStore, request: Admit, file: Path, content: bytes) -> None:
+def _issue(place: KeyStore, request: Admit, file: Path, content: bytes) -> None:
     """Write a secret to a new file with mode 600, and admit the key. The file is removed if that fails."""
     try:
         handle = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -264,33 +265,7 @@ def rotate(
         say(f"if `up` was ever called for {home.name} on another computer, call this command there, too")
 
 
-class _KeyStore(NamedTuple):
-    """Reads and changes the keys of a topology. `book` is its address book, or None if the topology does not run."""
-
-    home: Home
-    topology: Topology
-    book: Book | None
-
-    def programs(self) -> client_keys.Programs:
-        return client_keys.read(self.home) if self.book is None else self.book.programs
-
-    def curve(self) -> str:
-        """Return the topology's secret CURVE key. A topology without one gets a new key in its folder."""
-        if self.book is not None and self.book.curve:
-            return self.book.curve
-        self.home.make()
-        return self.home.curve()
-
-    def change(self, request: Admit | RevokeRequest) -> None:
-        """Change the keys: through the launcher if the topology runs, and otherwise in its folder."""
-        if self.book is None:
-            self.home.make()
-            client_keys.write(self.home, request.applied(client_keys.read(self.home)))
-        else:
-            ask_launcher(self.home, request)
-
-
-def _find(topology: str | None, folder: Path | None) -> _KeyStore:
+def _find(topology: str | None, folder: Path | None) -> KeyStore:
     """Return the keys of the topology that `-t` selects, whether it runs or not. Raises `UserError`."""
     try:
         home, lock = find_running(topology, folder)
@@ -298,11 +273,11 @@ def _find(topology: str | None, folder: Path | None) -> _KeyStore:
         stopped = stopped_topology(topology)
         if stopped is None:
             raise
-        place = _KeyStore(home_for(stopped, folder), stopped, None)
+        place = KeyStore(home_for(stopped, folder), stopped, None)
     else:
         try:
             book = msgspec.json.decode((home.run_folder(lock.run) / BOOK).read_bytes(), type=Book)
-            place = _KeyStore(home, home.read_run(lock.run), book)
+            place = KeyStore(home, home.read_run(lock.run), book)
         except FileNotFoundError:
             raise UserError(f"{home.name} is being started; try again when it is ready") from None
     return place

@@ -21,7 +21,6 @@ from zactor.cli.common import FAILED, OK, DirOption, JsonOption, RunOption, Topo
 from zactor.cli.output.replay_changes import ChangeReport, ChangesWanted
 from zactor.cli.parsing.selection import note_of
 from zactor.cli.replay_crashes import crashes_in, is_fatal, say_crash
-from zactor.cli.replaycode import Project, instances_of
 from zactor.cli.replaying import (
     ENTITY_REPLAYS,
     FED_SHOWN,
@@ -45,6 +44,7 @@ from zactor.debug.replays.outcome import ReplayOutcome
 from zactor.debug.replays.replay import NO_MESSAGE, Replay
 from zactor.debug.replays.watch import ChangeWatch, WatchedInput
 from zactor.debug.replays.whatif import WhatIf
+from zactor.deploys.recorded_code import Project, instances_of
 from zactor.errors import UserError
 from zactor.kernel.events import LEVELS
 from zactor.kernel.tap import digest_of
@@ -178,7 +178,7 @@ def replay(
         report = ChangeReport(node, where, wanted, trace_command(topology, folder, run), as_json=as_json)
     done, code = map(int, os.environ.pop(_RESUME, "0 0").split())
     variables, path = dict(os.environ), list(sys.path)  # a replay takes those of the recorded process
-    with Project(topology, where, has_recorded_code=recorded_code) as project, contextlib.ExitStack() as stack:
+    with Project(topology, where, say, has_recorded_code=recorded_code) as project, contextlib.ExitStack() as stack:
         stack.callback(sys.settrace, None)
         request = ReplayRequest(
             project=project,
@@ -254,7 +254,7 @@ def _replay_entity(request: ReplayRequest) -> int:
 
 def watch_replay(where: Path, node: str, watch: ChangeWatch) -> int:
     """Replay an actor or an entity for a watch, and print nothing. Return the exit code. Raises `UserError`."""
-    with Project(None, where) as project, contextlib.ExitStack() as stack:
+    with Project(None, where, say) as project, contextlib.ExitStack() as stack:
         stack.callback(setattr, sys, "breakpointhook", sys.breakpointhook)
         sys.breakpointhook = partial(_break_once_begun, None)
         request = ReplayRequest(

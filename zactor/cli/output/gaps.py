@@ -8,11 +8,8 @@ from pathlib import Path
 from zactor.cli.common import say
 from zactor.debug.diagnosis.excerpt import LogExcerpt
 from zactor.debug.runs.coverage import FOREVER_NS, LogStart, log_starts
-from zactor.logs.reading.runlog import MissedEvents, RunLog, moment
+from zactor.logs.reading.runlog import RAW_OUTPUT, MissedEvents, RunLog, moment
 from zactor.values.texts.phrases import plural
-
-RAW_OUTPUT = ".out"
-"""The suffix of the file with a process's raw output: the bytes that did not go through Python's streams."""
 
 
 def say_starts(starts: Iterable[LogStart], first_ns: int = 0) -> None:

@@ -25,6 +25,9 @@ Event = dict[str, Any]
 
 _decode = msgspec.json.Decoder(Event).decode
 
+RAW_OUTPUT = ".out"
+"""The suffix of the file with a process's raw output: the bytes that did not go through Python's streams."""
+
 
 OLDER = ".older.jsonl"
 """The suffix of the file with the older half of a log."""

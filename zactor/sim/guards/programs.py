@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import inspect
 import linecache
 import signal
 import sys
@@ -62,7 +63,7 @@ class ProgramGuard:
 
     def __enter__(self) -> None:
         add_hook()
-        self.base = sys._getframe(1)
+        self.base = getattr(inspect.currentframe(), "f_back", None)
         programs.append(self)
         self._has_timer = threading.current_thread() is threading.main_thread() and _take_signal()
         if self._has_timer:

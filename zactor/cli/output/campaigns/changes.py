@@ -21,12 +21,12 @@ from zactor.cli.commands.runs import recordings_of
 from zactor.cli.common import OK, say
 from zactor.cli.output.change_texts import InputTexts
 from zactor.cli.output.sim_log import printing_log
-from zactor.cli.replaycode import instances_of
 from zactor.debug.changes.change_texts import LINE_LENGTH_MAX, attribute_of, change_texts
 from zactor.debug.changes.changes import Change
 from zactor.debug.changes.snapshot_texts import value_text
 from zactor.debug.changes.snapshots import Field
 from zactor.debug.replays.watch import ChangeWatch, WatchedInput
+from zactor.deploys.recorded_code import instances_of
 from zactor.errors import UserError
 from zactor.live.home.folders import command_name
 from zactor.logs import capture
