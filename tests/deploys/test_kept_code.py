@@ -412,7 +412,7 @@ def failure_of(folder: Path, statement: str) -> list[str]:
     ],
 )
 def test_a_failed_import_says_that_its_file_is_not_deployed(tmp_path: Path, statement: str, file: str) -> None:
-    code = present_code(project(tmp_path, {"app.py": "", "topology/plugins/__init__.py": ""})).code
+    code = present_code(project(tmp_path, {"app.py": "", "plugins/__init__.py": ""})).code
     project(tmp_path, dict.fromkeys(["newer.py", "plugins/b.py", "fresh/__init__.py", "bare/part.py"], "WORD = 1"))
 
     with kept_code.viewing(code):

@@ -74,7 +74,7 @@ nodes:
 """
 
 FILES = {"teller.py": TELLER, "other.py": OTHER, "late.py": 'WORD = "early"', "topology.yaml": TOPOLOGY}
-FILES |= {"topology/plugins/__init__.py": "", "plugins/a.py": ""}
+FILES |= {"plugins/__init__.py": "", "plugins/a.py": ""}
 
 
 @pytest.fixture

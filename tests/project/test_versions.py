@@ -11,7 +11,7 @@ import pytest
 
 from tests.project.test_installing import GROUPS, lowest, required
 from tests.support.pythons import HOW_TO_GET_ONE, ROOT, by_version, environment, outside_of_pytest
-from zactor.cli.commands.doctor import PYTHON_TESTED
+from zactor.launchers.doctor import PYTHON_TESTED
 
 pytestmark = pytest.mark.extra
 

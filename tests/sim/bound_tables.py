@@ -12,6 +12,7 @@ from importlib.util import resolve_name
 from typing import NamedTuple
 
 from tests.support.trials import ROOT
+from zactor.stored_names import present_name
 
 
 class BoundUse(NamedTuple):
@@ -49,7 +50,7 @@ class BoundUse(NamedTuple):
 
 def uses_of(bound: str) -> Iterator[BoundUse]:
     """Yield the uses of a bound in all of the product, also through imports and computed constants."""
-    module, _, name = bound.rpartition(".")
+    module, name = present_name(*bound.rsplit(".", 1))
     for around in _names_in(module).get(name, ()):
         use = BoundUse(module, name, around)
         yield use

@@ -17,6 +17,7 @@ from tests.support.trials import ROOT
 from zactor.sim import runner
 from zactor.sim.bounds import constant_of, tiny
 from zactor.sim.runner import SeedResult
+from zactor.stored_names import present_name
 from zactor.topology.read import load
 from zactor.topology.trial_reader import bound_tables
 
@@ -63,7 +64,7 @@ def test_a_draw_reaches_each_use_of_a_bound_and_leaves_none_changed(table: str) 
 
 
 def test_no_drawn_bound_is_computed_from_another_which_would_overwrite_it() -> None:
-    bounds = {bound for table in bound_tables().values() for bound in table}
+    bounds = {".".join(present_name(*bound.rsplit(".", 1))) for table in bound_tables().values() for bound in table}
 
     assert not bounds & {f"{use.module}.{use.computes}" for bound in bounds for use in uses_of(bound)}
 
