@@ -188,7 +188,7 @@ def test_many_drawn_calls_have_the_same_results_on_real_sockets():
 
 
 @pytest.mark.extra
-@pytest.mark.parametrize(("name", "planted"), [("excludes", lambda *_: False), ("take_error", lambda _: 0)])
+@pytest.mark.parametrize(("name", "planted"), [("excludes", lambda *_: False), ("take_error", lambda port: port.error)])
 def test_the_comparison_finds_a_planted_fault(name, planted, monkeypatch):
     monkeypatch.setattr(Port, name, planted)
 

@@ -3,6 +3,6 @@ nodes:
   site: {kind: ./ftp.py:Site}
 sim:
   clients: 2
-  for: 20s
+  for: 25s
   allow: [ConnectionResetError]  # the server leaves it unread if both connections of a transfer are reset
   workload: ./ftp.py:Client
