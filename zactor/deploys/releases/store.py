@@ -1,4 +1,4 @@
-"""The folder `deploys/releases/` in the home of a topology.
+"""The folder `releases/` in the home of a topology.
 
 - `code/ID.zip` is kept code (`zactor.deploys.code.kept_code`). Each process of a topology names its code by the id.
   `code/ID.written` lists the modules that its processes have generated.
