@@ -28,7 +28,6 @@ from tests.support import core_alone, invariants, shares, systems, user_modules
 from tests.support.choosing import COSTLY, KUBERNETES, QUICK, UNPINNED, Part, gate_among, read_part, set_of
 from tests.support.costs import Costs
 from zactor.live.process import COLLECT_AFTER, calm_collector
-from zactor.sim.guards import shared_variables
 from zactor.system.support import IS_LINUX
 from zactor.values.secrets import error_texts, masking
 
@@ -256,11 +255,7 @@ def secrets_of_this_file_only() -> Iterator[None]:
 
 @pytest.fixture(scope="session", autouse=True)
 def no_trouble_of_our_own_variables() -> Iterator[None]:
-    """`zactor sim` fails for variables that change in a user's files, and here all our tests are such files."""
-    is_users = shared_variables._is_users
-    folder = f"{Path(__file__).parent}/"
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(shared_variables, "_is_users", lambda file: is_users(file) and not file.startswith(folder))
+    with user_modules.unwatched_tests():
         yield
 
 

@@ -13,6 +13,7 @@ import msgspec
 
 from tests.support.invariants import BrokenInvariant, checking
 from tests.support.mutants import ROOT, Mutant
+from tests.support.user_modules import unwatched_tests
 from zactor.sim import runner
 from zactor.sim.bounds import tiny
 from zactor.sim.runner import SeedResult
@@ -71,7 +72,7 @@ class Campaign:
         """Answer each order. The mutant is applied already."""
         for order in orders:
             try:
-                with checking():
+                with checking(), unwatched_tests():
                     result = self.run(order, mutant)
             except BrokenInvariant as error:
                 result = failed(order.seed, str(error), traceback.format_exc())

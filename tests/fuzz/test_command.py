@@ -111,3 +111,12 @@ def test_help_and_wrong_words_name_what_there_is(line: str, code: int, said: str
 
     assert ended.value.code == code
     assert said in "".join(capsys.readouterr())
+
+
+def test_a_seed_of_a_shipped_trial_passes_with_the_checks_of_a_worker() -> None:
+    """These checks have variables of their own, which a trial must not take for those of a node."""
+    words = [sys.executable, "-m", "tests.fuzz", "paxos/lesson", "--seeds", "2"]
+
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True)
+
+    assert done.returncode == 0, done.stdout

@@ -15,11 +15,25 @@ import sysconfig
 from collections.abc import Iterator
 from pathlib import Path
 
+from zactor.sim.guards import shared_variables
+
 ROOT = Path(__file__).parents[2]
 
 _OWN_PACKAGES = ("zactor", "nodes", "tests")
 _STANDARD_LIBRARY = tuple(sysconfig.get_path(name) + os.sep for name in ("stdlib", "platstdlib"))
 _LIBRARY_FOLDERS = {"site-packages", "dist-packages", "dataframes"}  # the group of pandas, which cannot load twice
+
+
+@contextlib.contextmanager
+def unwatched_tests() -> Iterator[None]:
+    """`zactor sim` fails for variables that change in a user's files. In this block, our tests are no such files."""
+    is_users = shared_variables._is_users
+    folder = f"{ROOT}/tests/"
+    shared_variables._is_users = lambda file: is_users(file) and not file.startswith(folder)
+    try:
+        yield
+    finally:
+        shared_variables._is_users = is_users
 
 
 @contextlib.contextmanager
