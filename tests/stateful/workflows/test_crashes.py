@@ -184,6 +184,7 @@ def outcome_of(seed, *, crashes, **keys):
 
     kinds.script[:], calls[:] = [run], []
     with Simulated(seed) as stage:
+        stage.allow_failures(LookupError)  # of the steps that a program lets fail
         stage.add("stock", kinds.Stock, shards=1)
         stage.add("other", Journal)
         stage.add("runs", kinds.Scripted, stock="stock", other="other", shards=1, **keys)
