@@ -65,6 +65,10 @@ def test_the_commands_of_the_readme_say_what_it_shows(run_tests):
     assert run_tests("tests/docs/test_sessions.py") == 0
 
 
+def test_the_private_names_of_the_libraries_are_there(run_tests):
+    assert run_tests("tests/project/test_library_names.py") == 0
+
+
 def test_the_tests_of_the_command_line_pass(run_tests):
     of_systems = [str(path.relative_to(ROOT)) for path in sorted(ROOT.glob("tests/nodes/*/test_cli.py"))]
 

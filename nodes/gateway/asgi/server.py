@@ -11,7 +11,6 @@ import traceback
 from typing import Any
 
 import msgspec
-from uvicorn.middleware.asgi2 import ASGI2Middleware
 from uvicorn.middleware.proxy_headers import ProxyHeadersMiddleware
 
 from zactor.servers import sidecar
@@ -363,7 +362,9 @@ def as_asgi3(named: Any) -> Any:
         raise failed_start(
             f"the function in the setting `app` must return an ASGI app, but it returned {type(named).__name__}"
         )
-    return ASGI2Middleware(named) if interface_of(named) == "asgi2" else named
+    if interface_of(named) == "asgi2":
+        return lambda scope, receive, send: named(scope)(receive, send)
+    return named
 
 
 async def _watch_loop() -> None:

@@ -295,8 +295,13 @@ def test_root_path_and_a_proxy_that_is_not_trusted():
 @pytest.mark.extra
 @pytest.mark.parametrize("name", ["factory", "OlderInterface"])
 def test_a_function_that_makes_the_app_and_asgi_2_are_served(name):
-    with under_both(f"compared:{name}") as both:
-        assert both.answer("GET", "/folder/")[2] == '["http://HOST/form","hello"]'
+    """uvicorn itself needs a flag for the former, and no longer serves the latter."""
+    with served(None, HERE / "compared.py") as topology:
+        topology.up(nodes_with(f"compared:{name}"))
+
+        answer = httpx.get(f"{topology.url()}/folder/", timeout=PATIENCE_S, trust_env=False)
+
+        assert answer.json() == ["http://HOST/form", "hello"]
 
 
 @pytest.mark.extra
@@ -304,7 +309,7 @@ def test_a_function_that_makes_the_app_and_asgi_2_are_served(name):
 def test_a_failing_start_shows_its_real_error(name):
     with served(None, HERE / "compared.py") as topology, contextlib.ExitStack() as stack:
         place = topology.place
-        process, _ = start_uvicorn(stack, place, f"compared:{name}", {})
+        process, _ = start_uvicorn(stack, place, f"compared:{name}", {"factory": name == "failing_factory"})
         (place.folder / "t.yaml").write_text(json.dumps({"name": "failing", "nodes": nodes_with(f"compared:{name}")}))
 
         failed = place.run("zactor up -d t.yaml --timeout 60s")

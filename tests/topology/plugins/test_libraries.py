@@ -118,5 +118,5 @@ def test_up_refuses_an_older_uvicorn_at_once(tmp_path, kind):
 
     assert done.code != 0
     assert "api needs uvicorn 0.58 or newer, and 0.55.0 is installed" in done.err
-    assert "'uvicorn>=0.58,<0.59'" in done.err
+    assert "'uvicorn>=0.58,<0.60'" in done.err
     assert "restart" not in done.out + done.err

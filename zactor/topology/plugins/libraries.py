@@ -40,7 +40,7 @@ class Library(NamedTuple):
 
     @property
     def requirement(self) -> str:
-        """The requirement for pip, such as `uvicorn>=0.58,<0.59`."""
+        """The requirement for pip, such as `uvicorn>=0.58,<0.60`."""
         return f"{self.name}>={self.lowest}" + (f",<{self.below}" if self.below else "")
 
     def as_tested(self) -> Library:
@@ -54,7 +54,7 @@ LIBRARIES = (
     Library("msgpack", "msgpack", "1.1", "1.2"),
     Library("msgspec", "msgspec", "0.23", "0.23", below="0.24"),
     Library("structlog", "structlog", "25.1", "26.1"),
-    Library("typer", "typer", "0.28", "0.35"),
+    Library("typer", "typer", "0.28", "0.37"),
     Library("ruamel.yaml", "ruamel.yaml", "0.18.10", "0.19"),
     Library("crc32c", "crc32c", "2.7", "2.9"),
     Library("python-dotenv", "dotenv", "1.0", "1.2"),
@@ -63,17 +63,17 @@ LIBRARIES = (
     Library("watchfiles", "watchfiles", "1.0", "1.3"),
     Library("tzdata", "tzdata", "2024.1", ""),  # it has no code, so a newer one is always welcome
     Library("httptools", "httptools", "0.6", "0.9", ("http", "s3")),
-    Library("uvicorn", "uvicorn", "0.58", "0.58", ("http", "s3"), below="0.59"),
+    Library("uvicorn", "uvicorn", "0.58", "0.59", ("http", "s3"), below="0.60"),
     Library("websockets", "websockets", "17", "17.4", ("http",)),
     Library("anycrc", "anycrc", "2.1", "2.1", ("s3",)),
     Library("pydantic-ai-slim", "pydantic_ai", "2.82", "2.85", ("pydantic-ai",), below="3"),
-    Library("fsspec", "fsspec", "2025.3", "2026.9", ("fsspec",)),
+    Library("fsspec", "fsspec", "2025.3", "2027.1", ("fsspec",)),
     Library("opentelemetry-sdk", "opentelemetry.sdk.trace", "1.30", "1.46", ("otel",)),
     Library(
         "opentelemetry-exporter-otlp-proto-http", "opentelemetry.exporter.otlp.proto.http", "1.30", "1.46", ("otel",)
     ),
-    Library("numpy", "numpy", "1.26", "2.5", ("view",)),
-    Library("edn-format", "edn_format", "0.8", "0.8", ("edn",), below="0.9"),
+    Library("numpy", "numpy", "1.26", "2.6", ("view",)),
+    Library("edn-format", "edn_format", "0.11", "0.11", ("edn",)),
 )
 
 EXTRA_OF_KIND = {"gateway.http": "http", "gateway.asgi": "http", "files.s3": "s3"}
