@@ -82,7 +82,7 @@ class RunningActors(dict[str, Actor]):
 
     def get(self, name: str, default: Any = None) -> Any:
         """Return the actor with this name if it runs, or else `default`. zactor reports a name that fits no node."""
-        return self[name] if name in self else default  # noqa: SIM401
+        return self[name] if name in self else default
 
     def _miss(self, name: object) -> bool:
         if self._missed is not None and isinstance(name, str) and len(self._missed) < MISSED_MAX:
