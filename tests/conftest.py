@@ -26,8 +26,9 @@ from hypothesis.internal.conjecture import providers
 
 from tests.support import core_alone, invariants, shares, systems, user_modules
 from tests.support.choosing import COSTLY, KUBERNETES, QUICK, UNPINNED, Part, gate_among, read_part, set_of
+from tests.support.collecting import calm_collector
 from tests.support.costs import Costs
-from zactor.live.process import COLLECT_AFTER, calm_collector
+from zactor.live.interpreter.collector import COLLECT_AFTER
 from zactor.system.support import IS_LINUX
 from zactor.values.secrets import error_texts, masking
 

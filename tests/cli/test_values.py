@@ -8,9 +8,9 @@ from typing import Annotated, Any, Literal
 import msgspec
 import pytest
 
+from tests.support.typed_messages import build_message
 from zactor.actor import Actor, on
 from zactor.cli.parsing.message_args import (
-    build_message,
     describe_fields,
     kinds_behind,
     messages_of,

@@ -19,8 +19,8 @@ import msgspec
 import pydantic
 import pytest
 
+from tests.support.typed_messages import build_message
 from zactor.actor import Actor, on
-from zactor.cli.parsing.message_args import build_message
 from zactor.context import Later
 from zactor.debug.replays.replay import Replay
 from zactor.errors import UserError

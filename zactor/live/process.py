@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import os
 import re
 import time
@@ -41,7 +40,7 @@ from zactor.live.assignment import ProcessReport as ProcessReport
 from zactor.live.assignment import encode_line as encode_line
 from zactor.live.book import Book
 from zactor.live.faults import ProcessFault
-from zactor.live.interpreter.collector import COLLECT_AFTER, Collector
+from zactor.live.interpreter.collector import Collector
 from zactor.live.monitoring.health import BEGINNING_LOOK_S, LOOK_S, HealthCheck
 from zactor.live.monitoring.pulse import PulseSender
 from zactor.live.monitoring.stalls import StallWatch
@@ -559,16 +558,6 @@ class LiveRecordings:
         return [
             f"the older state {path}" for path in sorted(self._runs.parent.glob("aside/*")) if is_of_node(path.name)
         ]
-
-
-def calm_collector() -> None:
-    """Run Python's garbage collector less often, and never over the imported modules.
-
-    Only for a process without code of users. A process with nodes has a `Collector`.
-    """
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(COLLECT_AFTER, 20, 100)
 
 
 def calm_allocator() -> None:

@@ -447,9 +447,6 @@ class Stage(RunCalls):
         __tracebackhide__ = True
         return self._started_clients().app(name_of(node)).new_client()
 
-    def _versions_of(self, node: str) -> list[str]:  # noqa: ARG002 - all processes of a stage have one version
-        return []
-
     def _seconds(self) -> float:
         return self.now_ns / 1e9
 

@@ -21,11 +21,12 @@ import msgspec
 from tests.bench.bench import BLOCK_BYTES, RING, Asker, BlockSender, BlockSink, Crowd, Echo, Flood, Ping
 from tests.bench.harness import Bench, Measure, Peer, Row, Scale, figure_of, median_us
 from tests.bench.running import CROWD, topology
+from tests.support.collecting import calm_collector
 from zactor import Actor, Message, Ref
 from zactor.clients.blocking import AsyncClient
 from zactor.live.net.curve import KeyPair, new_secret
 from zactor.live.net.sockets import BESIDE
-from zactor.live.process import calm_allocator, calm_collector
+from zactor.live.process import calm_allocator
 from zactor.live.world import Book, BookEntry, LiveWorld
 
 HERE = Path(__file__).parent

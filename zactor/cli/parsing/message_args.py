@@ -10,7 +10,7 @@ from typing import Annotated, Any, TypeAlias
 
 import typer
 
-from zactor.actor import Actor, describe
+from zactor.actor import describe
 from zactor.cli.common import say
 from zactor.errors import UserError
 from zactor.kernel.queries.descriptions import (
@@ -76,16 +76,6 @@ def kinds_behind(nodes: Iterable[str], instances: Mapping[str, Instance]) -> dic
             known[link] = tuple(dict.fromkeys((*known.get(link, ()), *kinds)))
             seen += [target for target in targets if target in instances and target not in seen]
     return found
-
-
-def build_message(
-    kind: type[Actor], name: str, fields: list[str], body: str | None, messages: Messages | None = None
-) -> Message[Any]:
-    """Build a message that a kind handles, or one of `messages`. Raises `UserError`, which lists the known messages."""
-    messages = describe(kind).messages if messages is None else messages
-    if name not in messages:
-        raise not_handled(kind.__name__, name, messages)
-    return built(messages[name], words_for(described(messages[name]), fields, body))
 
 
 def not_handled(kind: str, name: str, known: Iterable[str]) -> UserError:

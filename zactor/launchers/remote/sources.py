@@ -57,11 +57,6 @@ def sources_of(instances: tuple[Instance, ...], topology: Topology | None = None
     return gathered(instances, topology).sources() if instances else NOTHING
 
 
-def sources_in(topology: Topology) -> Sources:
-    """Return the sources that are needed to read a topology's file: the files of its nodes and of its trial."""
-    return gathered_in(topology).sources()
-
-
 def gathered(instances: tuple[Instance, ...], topology: Topology | None) -> Shipment:
     """Return the files of some nodes, with the data files of their topology."""
     shipment = Shipment(Path(instances[0].folder))
