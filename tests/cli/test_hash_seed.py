@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
@@ -197,10 +197,47 @@ def test_a_script_named_zactor_runs_once_and_its_settings_stay(tags: Tags) -> No
     assert "True 0" in done.stderr
 
 
+@pytest.mark.costly
+@pytest.mark.parametrize("patch", ["import till; till.mode = 'stub'", "from till import stub; stub()"])
+def test_a_script_named_zactor_keeps_its_patches(tags: Tags, patch: str) -> None:
+    (tags.folder / "zactor").write_text(f"{patch}\nfrom zactor.cli.main import command\ncommand()")
+    (tags.folder / "till.py").write_text("mode = 'real'\ndef stub():\n    global mode\n    mode = 'stub'")
+    (tags.folder / "sets.yaml").write_text(TOPOLOGY)
+    (tags.folder / "sets.py").write_text("import sys, till; sys.exit(f'the till is {till.mode}')")
+
+    words = [sys.executable, "zactor", "sim", "sets.yaml"]
+    done = subprocess.run(words, cwd=tags.folder, env=tags.variables, capture_output=True, text=True, check=False)
+
+    assert "the till is stub" in done.stderr
+
+
+FLAGS = """
+import sys
+from zactor import Actor, method
+
+
+class Tags(Actor):
+    @method
+    def flags(self) -> str:
+        return f"{__debug__} {sys.flags.utf8_mode} {sys.warnoptions}"
+"""
+
+
+@pytest.mark.costly
+def test_the_new_python_of_a_node_has_the_flags_of_the_command(tags: Tags) -> None:
+    (tags.folder / "tags.py").write_text(FLAGS)
+    words = [sys.executable, "-u", "-O", "-X", "utf8", "-Wignore::UserWarning", "-m", "zactor", "up", "-d", "tags.yaml"]
+
+    subprocess.run(words, cwd=tags.folder, env=tags.variables, capture_output=True, check=True)
+
+    assert tags.zactor("ask tags flags") == "False 1 ['ignore::UserWarning']\n"
+
+
 def starts_of(monkeypatch: pytest.MonkeyPatch, program: str, line: str) -> list[tuple[list[str], str]]:
     """Return the command line, without its program, and the hash seed of each further start."""
     starts = []
     monkeypatch.setattr(hash_seed, "flags", None)
+    monkeypatch.setitem(sys.modules, "__main__", ModuleType("__main__"))
     monkeypatch.setattr(sys, "orig_argv", ["python3", *program.split(), *line.split()])
     monkeypatch.setattr(sys, "argv", ["zactor", *line.split()])
 

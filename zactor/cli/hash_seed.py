@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Mapping, Sequence
+from types import ModuleType
 from typing import NoReturn
 
 from zactor.system.hash_seed import VARIABLE, drawn_hash_seed
@@ -22,6 +23,9 @@ _READING = ("logs", "lost", "trace", "why", "view", "diagram", "diff")
 """These commands simulate a bundle again if its recordings are gone."""
 
 _PROGRAMS = ("zactor", "zactor.cli.main")
+
+_PLAIN_PACKAGES = ("zactor", "os", "posixpath", "pathlib", "re", "site", "sys")
+"""With these a script sets its folder, import path and variables. The new Python keeps all three."""
 
 _PROGRAM = "import os, sys; sys.path[:] = {path!r}; from zactor.cli import hash_seed, main; {statement}; main.command()"
 
@@ -37,7 +41,7 @@ def fix_hash_seed() -> None:
         return
     words = sys.orig_argv[1 : -len(arguments)]
     programs = [word for word in words if word[:1] != "-"]
-    if len(programs) != 1 or os.path.basename(programs[0]) not in _PROGRAMS:
+    if len(programs) != 1 or os.path.basename(programs[0]) not in _PROGRAMS or _script_has_own_code():
         return
     flags = [word.removesuffix("m") for word in words if word[:1] == "-" and word != "-m"]
     if os.environ.get(VARIABLE):
@@ -59,3 +63,14 @@ def restart(
     for stream in filter(None, (sys.stdout, sys.stderr)):
         stream.flush()
     os.execve(sys.executable, [sys.executable, *flags, "-c", program, *arguments], {**variables, VARIABLE: seed})  # noqa: S606
+
+
+def _script_has_own_code() -> bool:
+    """Return whether a script has imported or defined something, such as a patch, that a new Python would lack."""
+    script = sys.modules["__main__"]
+    if script.__spec__ is not None:  # `python -m zactor`
+        return False
+    values = [value for name, value in vars(script).items() if not name.startswith("__")]
+    modules = [value.__name__ for value in values if isinstance(value, ModuleType)]
+    modules += [getattr(value, "__module__", "") for value in values if callable(value)]
+    return any(str(module).partition(".")[0] not in _PLAIN_PACKAGES for module in modules)

@@ -139,7 +139,7 @@ def spawn(module: str, words: Sequence[str], streams: Sequence[int], environment
     stdin, stdout, stderr = streams
     seed = {VARIABLE: environment.get(VARIABLE) or _HASH_SEED}
     process = subprocess.Popen(  # noqa: S603 - a module of ours
-        [sys.executable, "-P", "-m", module, *words],
+        [sys.executable, *_python_flags(), "-P", "-m", module, *words],
         stdin=stdin,
         stdout=stdout,
         stderr=stderr,
@@ -148,6 +148,20 @@ def spawn(module: str, words: Sequence[str], streams: Sequence[int], environment
     )
     process.returncode = 0  # else `Popen` would reap the process, too
     return process.pid
+
+
+def _python_flags() -> list[str]:
+    """Return the flags -O, -W and -X of this Python's command line. They change what the code of a node does."""
+    flags = []
+    words = iter(sys.orig_argv[1:])
+    for word in words:
+        if not word.startswith("-"):  # the script or the module, after which its own arguments follow
+            break
+        if word in ("-W", "-X"):
+            flags.append(word + next(words))
+        elif word.startswith(("-W", "-X")) or word in ("-O", "-OO"):
+            flags.append(word)
+    return flags
 
 
 def _end(channel: socket.socket, pid: int, owner: int) -> None:
