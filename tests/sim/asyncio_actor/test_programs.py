@@ -539,6 +539,21 @@ def test_a_handler_that_would_keep_the_packets_out_is_told_to_interleave(hosts):
     hosts.allow_failures(TypeError)
 
 
+def test_a_program_can_print_its_streams_and_transports(hosts):
+    async def job(_host):
+        reader, writer = await asyncio.open_connection("b/0", 7)
+        loop = asyncio.get_running_loop()
+        transport, _ = await loop.create_datagram_endpoint(Collector, remote_addr=("b/0", 7))
+        texts = [repr(each) for each in (reader, writer, transport)]
+        writer.close()
+        transport.close()
+        return texts
+
+    on(hosts, "b/0", echo)
+
+    assert ["Transport fd=" in text for text in on(hosts, "a", job)] == [True, True, True]
+
+
 def test_a_real_process_is_refused(tmp_path):
     with pytest.raises(UserError, match="host is an AsyncioActor, which runs only in `zactor sim` and in tests"):
         launch(Host, folder=tmp_path)

@@ -59,6 +59,10 @@ class _Repeatable:
 
     simulated_number = property(__hash__)
 
+    def __repr__(self) -> str:
+        """Name the descriptor. asyncio's own text would ask the selector, which this loop does not have."""
+        return f"<{type(self).__name__} fd={self._sock_fd}>"
+
     def __del__(self) -> None:
         """Leave the socket open."""
 
