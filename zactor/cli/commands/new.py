@@ -206,19 +206,7 @@ FILES = {
 
 from __future__ import annotations
 
-from zactor import Actor, Message, Refs, on
-
-
-class Add(Message[int]):
-    """Answered by the sum so far."""
-
-    amount: int = 1
-
-
-class AddToAll(Message[int]):
-    """Answered by the sum over all counters."""
-
-    amount: int = 1
+from zactor import Actor, Refs, method
 
 
 class Counter(Actor):
@@ -229,23 +217,25 @@ class Counter(Actor):
     def on_start(self) -> None:
         self.total = self.first
 
-    @on
-    def add(self, message: Add) -> int:
-        self.total += message.amount
-        self.log.info("added", amount=message.amount, count=self.total)
+    @method
+    def add(self, amount: int = 1) -> int:
+        """Add to the sum, and return it."""
+        self.total += amount
+        self.log.info("added", amount=amount, count=self.total)
         return self.total
 
 
 class Front(Actor):
     """Has all of its counters count."""
 
-    counters: Refs[Add]
+    counters: Refs[Counter]
 
-    @on
-    async def add_to_all(self, message: AddToAll) -> int:
+    @method
+    async def add_to_all(self, amount: int = 1) -> int:
+        """Add to each counter, and return the sum over all counters."""
         total = 0
         for counter in self.counters:
-            total += await self.ask(counter, Add(amount=message.amount))
+            total += await self.ask(counter, Counter.add(amount=amount))
         return total
 
 
@@ -262,7 +252,7 @@ nodes:
     kind: ./MODULE.py:Counter
     replicas: 2
     settings: {first: 10}
-try: [zactor ask front AddToAll amount=5, zactor logs, zactor why front]
+try: [zactor ask front add_to_all amount=5, zactor logs, zactor why front]
 """,
     "tests/test_MODULE.py": '''from __future__ import annotations
 
@@ -272,7 +262,7 @@ import pytest
 from zactor import AskTimeout, ConnectionLost
 from zactor.testing import Simulated, Stage
 
-from MODULE import Add, AddToAll, Counter
+from MODULE import Counter, Front
 
 TOPOLOGY = Path(__file__).parents[1] / "topology.yaml"
 
@@ -280,15 +270,15 @@ TOPOLOGY = Path(__file__).parents[1] / "topology.yaml"
 def test_a_counter_counts(virtual: Stage) -> None:
     counter = virtual.add("counter", Counter, first=40)
 
-    assert virtual.ask(counter, Add()) == 41
-    assert virtual.ask(counter, Add(amount=2)) == 43
+    assert virtual.ask(counter, Counter.add()) == 41
+    assert virtual.ask(counter, Counter.add(amount=2)) == 43
     assert [event["count"] for event in virtual.logged("added", counter)] == [41, 43]
 
 
 def test_the_front_has_all_of_them_count(virtual: Stage) -> None:
     virtual.add_topology(TOPOLOGY)
 
-    assert virtual.ask("front", AddToAll(amount=5)) == 30
+    assert virtual.ask("front", Front.add_to_all(amount=5)) == 30
 
 
 def test_a_route_reaches_the_actors(virtual: Stage) -> None:
@@ -308,7 +298,7 @@ def test_nothing_is_counted_twice_whatever_happens(simulated: Simulated) -> None
     simulated.allow_failures((AskTimeout, ConnectionLost), "front")  # any other exception fails the test
     simulated.trouble(10.0, "kill", "partition")
     for _ in range(5):
-        simulated.tell("front", AddToAll())
+        simulated.tell("front", Front.add_to_all())
         simulated.run(2.0)
     simulated.heal()
     simulated.run(10.0)
@@ -320,19 +310,19 @@ def test_nothing_is_counted_twice_whatever_happens(simulated: Simulated) -> None
 
 from zactor import Failure, Refs, Workload
 
-from MODULE import Add
+from MODULE import Counter
 
 
 class Adder(Workload):
     """Adds to any counter, and checks the answer."""
 
-    counters: Refs[Add]
+    counters: Refs[Counter]
 
     async def run(self) -> None:
         while True:
             operation = self.invoke("add", 1)
             try:
-                total = await self.ask(self.rng.choice(self.counters), Add())
+                total = await self.ask(self.rng.choice(self.counters), Counter.add())
             except Failure as failure:
                 self.unknown(operation, failure)
             else:
@@ -351,14 +341,14 @@ sim:
 
 from fastapi import FastAPI
 
-from MODULE import AddToAll
+from MODULE import Front
 
 app = FastAPI()
 
 
 @app.post("/add")
 async def add(amount: int = 1) -> dict[str, int]:
-    return {"total": await app.state.zactor.ask("front", AddToAll(amount=amount))}
+    return {"total": await app.state.zactor.ask("front", Front.add_to_all(amount=amount))}
 ''',
     "web.yaml": """\
 # The same nodes, with the app at http://localhost:8000.
@@ -400,7 +390,7 @@ files = ["."]
     "README.md": """\
 # NAME
 
-A front and two counters, to begin with: `MODULE.py` has the messages and the actors, `topology.yaml` wires them.
+A front and two counters, to begin with: `MODULE.py` has the actors, `topology.yaml` wires them.
 
     INSTALL mypy PACKAGES
     PYTHON -m pytest                       # in virtual time, in one process
@@ -408,7 +398,7 @@ A front and two counters, to begin with: `MODULE.py` has the messages and the ac
     PYTHON -m mypy
     ZACTOR sim trial.yaml --seeds 1..10    # with clients, and a search for the faults that do harm
     ZACTOR up --watch                      # in processes that load each save; then, in a second terminal:
-    ZACTOR ask front AddToAll amount=5
+    ZACTOR ask front add_to_all amount=5
 
 `ZACTOR up --watch web.yaml` also serves the routes of `MODULE_web.py`.
 `INSTALL -e .` makes the kinds known by name: `ZACTOR kinds MODULE.counter`.
