@@ -125,16 +125,17 @@ def test_what_does_not_come_up_is_no_verdict(trial: Path) -> None:
 
 
 @pytest.mark.extra
-def test_what_a_schedule_cannot_do_is_said_and_left_out(trial: Path) -> None:
+def test_what_a_schedule_cannot_do_is_left_out_and_fails_the_run(trial: Path) -> None:
     pauses = ", ".join(f"{{at: {at}, do: pause, node: register, for: 1s}}" for at in ("100ms", "200ms"))
     kills = "{at: 300ms, do: kill, node: other}, {at: 1500ms, do: kill, node: register, writing: true}"
-    done = zactor("chaos", str(topology(trial, f"{pauses}, {kills}")), folder=trial)
+    done = zactor("chaos", str(topology(trial, f"{pauses}, {kills}")), folder=trial, code=3)
 
     said = done.stdout.splitlines()
     assert "  0.100 s pause register for 1.000 s" in said
     assert "  0.200 s pause register for 1.000 s: skipped, its target is paused already" in said
     assert "  0.300 s kill other: skipped, its target would not be restarted again" in said
     assert "  1.500 s kill register" in said
+    assert done.stdout.count("` never happened: ") == 2
 
 
 @pytest.mark.costly
