@@ -1,8 +1,8 @@
 """The transport between processes of one computer: Unix sockets that speak ZMTP, read by the event loop itself.
 
 To the other side the inbox is a ROUTER and each lane a DEALER, as by TCP. No thread is in between, so an ask costs each
-side four system calls instead of 30. All connections are in one poller, which the loop watches. So the kernel runs once
-for all frames that came together, and one sync of a journal serves many clients.
+side three system calls instead of 30. All connections are in one poller, which the loop watches. So the kernel runs
+once for all frames that came together, and one sync of a journal serves many clients.
 
 A frame may have the descriptor of a block of shared memory. The system refuses a descriptor while too many of this
 user are in flight. The frame has its number by then, so it cannot be taken back. Then a *copy* of the block goes before
