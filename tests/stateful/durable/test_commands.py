@@ -211,7 +211,7 @@ def test_an_erasure_needs_consent_and_says_what_became_of_each_entity(virtual, s
     virtual.allow_failures(ConnectionError, "bells")
     virtual.ask("bells:a", Arm())
     state("erase bells:a", "this erases bells:a; add --yes to confirm")
-    state("erase bells:a bells:b --purge", "this erases 2 entities, and all recordings of the node; *")
+    state("erase bells:a bells:b --purge", "this erases 2 entities, and the recordings of all nodes; *")
     state("purge-former-values bells:a", "this erases the former values of bells:a, *")
     state("purge-former-values bells:a bells:b", "this erases the former values of 2 entities, *")
     state("purge-former-values bells:a bells:b --yes", "*a: former values purged bells:b: nothing is stored; purged")
