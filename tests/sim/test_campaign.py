@@ -51,10 +51,11 @@ def test_a_large_campaign_fails_without_it(count: int, full: int, code: int, tmp
 
 
 @pytest.mark.extra
-def test_ctrl_c_ends_a_campaign_even_if_an_actor_catches_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (tmp_path / "tanks.yaml").write_text(tanks.text(node="Siren", span="3s"))
+@pytest.mark.parametrize("at", [900, 1000], ids=["in a seed", "while a failure is recorded"])
+def test_ctrl_c_ends_a_campaign_even_if_an_actor_catches_it(at, tmp_path, capsys):
+    (tmp_path / "tanks.yaml").write_text(tanks.text(node="Siren", more=f"settings: {{at: {at}}}", span="3s"))
 
-    assert zactor(["sim", str(tmp_path / "tanks.yaml"), "--seeds", "1..30", "--dir", str(tmp_path)]) == 130
+    assert zactor(["sim", str(tmp_path / "tanks.yaml"), "--seeds", "1..30", "-j1", "--dir", str(tmp_path)]) == 130
 
     said = capsys.readouterr().out
     assert 2 <= said.count(" events ") < 30

@@ -174,14 +174,16 @@ class Clogged(Actor):
 
 
 class Siren(Actor):
-    """Gets a Ctrl-C in its thousandth message, and ignores it."""
+    """Gets a Ctrl-C in the message with the number `at` of all runs, and ignores it."""
 
+    at: int
     count: ClassVar[int] = 0
 
     @on
     def fill(self, message: Fill) -> int:
         Siren.count += 1
-        if Siren.count == 1000:
+        if Siren.count == self.at:
+            Siren.count = 0
             with suppress(KeyboardInterrupt):
                 signal.raise_signal(signal.SIGINT)
         return 0

@@ -44,7 +44,7 @@ from zactor.system.own_process import usable_cores
 from zactor.topology.environment import shared
 from zactor.topology.model import Topology
 from zactor.topology.plugins.apart import quietly
-from zactor.trials.campaigns.seeds import SeedOptions, SeedReport, in_this_process, in_workers
+from zactor.trials.campaigns.seeds import SeedOptions, SeedReport, in_this_process, in_workers, never_swallowing_ctrl_c
 from zactor.values.texts.phrases import counted
 
 app = typer.Typer()
@@ -231,7 +231,8 @@ def _take_all(campaign: Campaign, reports: Iterator[SeedReport], goal: str) -> N
             clear_progress()
         if report is None:
             return
-        campaign.add_report(report)
+        with never_swallowing_ctrl_c():  # a failed seed runs again, to be recorded or shrunk
+            campaign.add_report(report)
 
 
 def _prepare(topology: Topology) -> None:

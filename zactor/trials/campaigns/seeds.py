@@ -141,13 +141,13 @@ def in_this_process(
 ) -> Generator[SeedReport, None, None]:
     """Run one seed after the other. `listening` gives each a listener for its log events."""
     for number in numbers:
-        with _never_swallowing_ctrl_c(), listening() as listen:
+        with never_swallowing_ctrl_c(), listening() as listen:
             report = run_seed(topology, number, options, listen)
         yield report
 
 
 @contextmanager
-def _never_swallowing_ctrl_c() -> Iterator[None]:
+def never_swallowing_ctrl_c() -> Iterator[None]:
     """Raise `KeyboardInterrupt` at the end of a `with`, if an actor has caught it. That run is not the seed's run."""
     is_main = threading.current_thread() is threading.main_thread()
     if not is_main or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
