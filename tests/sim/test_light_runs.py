@@ -14,7 +14,6 @@ from zactor.cli.main import run as zactor
 from zactor.sim import runner
 from zactor.sim.heap import START_NS
 from zactor.sim.light.world import LightNetwork
-from zactor.sim.results.bundle import read_bundle
 from zactor.sim.results.shrink import shrink
 from zactor.sim.search.light_runs import LightRuns
 from zactor.sim.search.seed import search
@@ -380,14 +379,10 @@ def test_a_violation_that_no_ordinary_run_shows_is_not_reported(tmp_path, monkey
 
 
 @pytest.mark.extra
-def test_a_protocol_that_needs_later_requests_gets_a_warning_with_its_file(written, tmp_path, capsys):
-    words = ["sim", str(written("Mirror", MIRRORS)), "--seeds", "1..2", "--dir", str(tmp_path)]
+def test_a_protocol_that_needs_later_requests_passes_unless_it_must_settle_at_rest(written, tmp_path):
+    code = zactor(["sim", str(written("Mirror", MIRRORS)), "--seeds", "1..2", "--dir", str(tmp_path)])
 
-    code = zactor(words)
-
-    [file] = tmp_path.rglob("seed-*")
-    assert (code, capsys.readouterr().err.count("settles_at_rest: true")) == (0, 1)
-    assert (read_bundle(file).plan.stops_clients, read_bundle(file).zactor_bundle) == (True, 3)
+    assert (code, list(tmp_path.rglob("seed-*"))) == (0, [])
 
 
 @pytest.mark.extra

@@ -17,6 +17,7 @@ TRIALS = {name: ROOT / "configs" / "trials" / f"{name}-operators-trial.yaml" for
 
 EACH = """
 nemesis:
+  - {at: 1s, do: cut_journal, node: kv}  # first: after a snapshot, a journal may be too short for a cut
   - {at: 1s, do: lose_folder, node: kv/1}
   - {at: 1s, do: old_folder, node: kv}
   - {at: 1s, do: replicas, node: kv, to: 4}
@@ -25,7 +26,6 @@ nemesis:
   - {at: 1s, do: restore, node: kv}
   - {at: 1s, do: lose_host, node: kv}
   - {at: 1s, do: split, node: kv}
-  - {at: 1s, do: cut_journal, node: kv}
   - {at: 1s, do: flip_copies, node: kv}
 """
 

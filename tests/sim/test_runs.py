@@ -306,7 +306,8 @@ def test_a_run_that_does_not_count_yet_goes_on_with_the_faults_that_are_left() -
 
     result = stage.run(stage.topology(faults=faults))
 
-    assert (result.verdict, result.faults) == ("ok", {"cut": 1, "kill": 1, "pause": 1})
+    assert result.faults == {"cut": 1, "kill": 1, "pause": 1}
+    assert "`50.000 s power register` never happened" in result.because
 
 
 @pytest.mark.extra
