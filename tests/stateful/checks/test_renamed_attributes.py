@@ -132,6 +132,26 @@ def test_restart_start_and_up_refuse_the_rename_and_the_advice_keeps_the_value(t
 
 @pytest.mark.extra
 @pytest.mark.live
+@pytest.mark.parametrize(("node", "address"), [("one", "one"), ("many", "many:a")])
+def test_a_node_that_does_not_answer_is_restarted_only_with_code_that_fits(tmp_path, node, address):
+    (tmp_path / "counters.py").write_text(COUNTERS)
+    nodes = {"one": {"kind": "./counters.py:Counter"}, "many": {"kind": "./counters.py:Counters", "shards": 1}}
+    with served({node: nodes[node]}, tmp_path / "counters.py") as running:
+        file = running.place.folder / "counters.py"
+        running.zactor(f"ask {address} Add --timeout 60s")
+        running.zactor(f"fault pause {node} --for 10m")
+
+        file.write_text(COUNTERS.replace("total", "hits"))
+        done = running.place.run(f"zactor restart {node}")
+        assert (done.code, "no longer uses the stored self.total" in done.err) == (1, True), done
+
+        file.write_text(f"{COUNTERS}# repaired\n")
+        running.place.run(f"zactor restart {node}")
+        assert running.zactor(f"ask {address} Add --timeout 60s") == "2"
+
+
+@pytest.mark.extra
+@pytest.mark.live
 def test_no_start_gives_a_restored_state_to_the_later_code_that_has_renamed_its_attribute(tmp_path):
     (tmp_path / "counters.py").write_text(COUNTERS)
     nodes = {"one": {"kind": "./counters.py:Counter"}, "many": {"kind": "./counters.py:Counters", "shards": 1}}
