@@ -64,6 +64,17 @@ def test_half_a_duration_is_refused_at_its_line_and_infinity_is_not(virtual, nam
         virtual.ask("waiter", Go())
 
 
+@pytest.mark.parametrize("expiry", ["216ms", "2700ms", "27s", "3h", "1d"])
+@pytest.mark.parametrize("formula", ["0.5 * span", "1.0 * span"])
+def test_a_duration_whose_nanoseconds_look_like_whole_days_is_refused_too(virtual, expiry, formula) -> None:
+    virtual.add("waiter", Waiter, other=virtual.add("other", Waiter), expiry=expiry)
+    virtual.run(0.1)
+    virtual.actor("waiter").use = lambda actor: actor.after(computed(formula, actor.expiry), Go())
+
+    with pytest.raises(ActorFailed, match="seems to be in nanoseconds"):
+        virtual.ask("waiter", Go())
+
+
 @pytest.mark.platform
 @pytest.mark.parametrize("is_keyed", [False, True])
 def test_the_timer_of_a_durable_actor_or_an_entity_refuses_it_too(virtual, is_keyed: bool) -> None:
@@ -116,6 +127,7 @@ def test_a_result_in_seconds_keeps_its_value(formula: str) -> None:
     ("span", "span_ns"),
     [
         (LONG_S - 1, (LONG_S - 1) * 10**9),
+        (36_500 * 86_400, 36_500 * 86_400 * 10**9),
         (3650 * 86_400, 3650 * 86_400 * 10**9),
         (timedelta(seconds=10**9), 10**18),
         (Nanoseconds(10**9) * 10**9, 10**18),
