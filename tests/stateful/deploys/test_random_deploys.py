@@ -66,6 +66,7 @@ NAMES = {"Filer": ("fa", "fb", "fc"), "Ledger": ("la", "lb", "lc"), "Box": ("box
 
 TWO_STATES = "but has a state of its own"
 NEW_FIELD = "to discard these values"
+LEFT_BEHIND = "would leave its state behind"
 NEW_REPLICAS = "would start without the state"
 IN_THE_MANUAL = {
     TWO_STATES: ("durable-applications/reference/deploy-rules.md", "has a state of its own"),
@@ -180,7 +181,7 @@ class Operator:
             version.states[slot] = self.stored.get(former) or self.stored.get(slot) or len(self.counts) + 1
             self.counts[version.states[slot]] += 0
         self.write(version)
-        self.up(version, "--code", [TWO_STATES, NEW_REPLICAS])
+        self.up(version, "--code", [TWO_STATES, NEW_REPLICAS, LEFT_BEHIND])
         if "boxes" in version.nodes:
             self.idle.append(f"boxes:idle{len(self.idle)}")
             self.ask(self.idle[-1])
@@ -220,6 +221,8 @@ class Operator:
             return "".join(dict.fromkeys(re.findall(r" --drop-field \S+", refusal)))
         if cause == NEW_REPLICAS:
             return re.findall(r" --adopt-state [\w/]+", refusal)[0]
+        if cause == LEFT_BEHIND:
+            return re.findall(r"meant to start empty, run: .*( --discard-state \w+)", refusal)[0]
         new, old = re.findall(r"(\S+) would take over the state of ([\w/]+)", refusal)[0]
         unwanted = new if self.stored[slot_of(old)] == version.states[slot_of(new)] else old
         assert flag != "--back" or "--back --discard-state" in refusal
@@ -299,7 +302,7 @@ def operate(seed: int) -> dict[str, int]:
         has_all_states = set(last.states.values()) <= set(operator.stored.values())
         # Forward again. The last files know only the last rename.
         if dice.random() < 0.25 and last != versions[target] and has_all_states:
-            operator.up(versions[-1], "--code", [TWO_STATES, NEW_REPLICAS])
+            operator.up(versions[-1], "--code", [TWO_STATES, NEW_REPLICAS, LEFT_BEHIND])
             operator.go_back(last, versions[target])
         operator.restore_on_an_empty_disk(versions[target])
     return operator.marks
