@@ -836,7 +836,7 @@ class Actor:
 
             guest = self.spawn(Guest, "ada", title="Dr. Ada")
 
-        If you give no name, the child's name is a number. Keyword arguments set the child's settings and links.
+        If you give no name, zactor makes one, such as `guest-0`. Keywords set the child's settings and links.
 
         Raises:
             TypeError: A setting is unknown or missing, or the class `kind` is durable.

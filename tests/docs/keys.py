@@ -184,7 +184,7 @@ KEYS: dict[str, dict[str, Key]] = {
     },
     "sim": {
         "workload": Key("workload: files.workload", "The class of the clients, a subclass of `Workload`.", REQUIRED),
-        "clients": Key("clients: 5", "About how many clients there are."),
+        "clients": Key("clients: 5", "About how many clients there are, at most 64."),
         "settings": Key("settings: {rest_ms: 20}", "Settings of the clients."),
         "links": Key("links: {metadata: metadata}", "Links of the clients.", "to the nodes that handle their messages"),
         "judges": Key(
@@ -277,7 +277,7 @@ KEYS: dict[str, dict[str, Key]] = {
             "number choose from these values.",
             "-",
         ),
-        "ppm": Key("ppm: 25", "The largest drift of a clock, in parts per million."),
+        "ppm": Key("ppm: 25", "The largest drift of a clock, in parts per million, at most 100,000."),
     },
 }
 """All keys by the mapping in which they stand."""

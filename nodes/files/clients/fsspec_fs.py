@@ -4,7 +4,7 @@
 some choices open, and this adapter makes them so:
 
 - An open file is one version, even if the file is replaced meanwhile.
-- A written file appears whole when it is closed. It does not appear if its `with` block fails, or if nobody closes it.
+- A written file appears whole when it is closed or collected. It does not appear if its `with` block fails.
 - Missing folders above a file are made (`auto_mkdir`), as in fsspec's other stores.
 - A name that exists is taken literally, even if it contains `*`, `?` or `[`.
 
