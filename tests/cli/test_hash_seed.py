@@ -211,6 +211,21 @@ def test_a_script_named_zactor_keeps_its_patches(tags: Tags, patch: str) -> None
     assert "the till is stub" in done.stderr
 
 
+@pytest.mark.costly
+def test_up_refuses_a_script_whose_patch_the_nodes_would_lack(tags: Tags) -> None:
+    (tags.folder / "till.py").write_text("mode = 'real'")
+    (tags.folder / "start.py").write_text(
+        "import till\nfrom zactor.cli.main import command\ntill.mode = 'stub'\ncommand()"
+    )
+
+    words = [sys.executable, "start.py", "up", "-d", "tags.yaml"]
+    done = subprocess.run(words, cwd=tags.folder, env=tags.variables, capture_output=True, text=True, check=False)
+
+    assert done.returncode == 2
+    assert "uses code of till" in done.stderr
+    assert not (tags.folder / ".zactor").exists()
+
+
 FLAGS = """
 import sys
 from zactor import Actor, method

@@ -15,6 +15,8 @@ from collections.abc import Mapping, Sequence
 from types import ModuleType
 from typing import NoReturn
 
+from zactor.errors import UserError
+from zactor.live.interpreter.arguments import taken_arguments
 from zactor.system.hash_seed import VARIABLE, drawn_hash_seed
 
 _REPEATING = ("sim", "replay")
@@ -24,7 +26,7 @@ _READING = ("logs", "lost", "trace", "why", "view", "diagram", "diff")
 
 _PROGRAMS = ("zactor", "zactor.cli.main")
 
-_PLAIN_PACKAGES = ("zactor", "os", "posixpath", "pathlib", "re", "site", "sys")
+_PLAIN_PACKAGES = ("zactor", "functools", "os", "posixpath", "pathlib", "re", "site", "sys")
 """With these a script sets its folder, import path and variables. The new Python keeps all three."""
 
 _PROGRAM = "import os, sys; sys.path[:] = {path!r}; from zactor.cli import hash_seed, main; {statement}; main.command()"
@@ -41,7 +43,7 @@ def fix_hash_seed() -> None:
         return
     words = sys.orig_argv[1 : -len(arguments)]
     programs = [word for word in words if word[:1] != "-"]
-    if len(programs) != 1 or os.path.basename(programs[0]) not in _PROGRAMS or _script_has_own_code():
+    if len(programs) != 1 or os.path.basename(programs[0]) not in _PROGRAMS or _script_packages():
         return
     flags = [word.removesuffix("m") for word in words if word[:1] == "-" and word != "-m"]
     if os.environ.get(VARIABLE):
@@ -65,12 +67,22 @@ def restart(
     os.execve(sys.executable, [sys.executable, *flags, "-c", program, *arguments], {**variables, VARIABLE: seed})  # noqa: S606
 
 
-def _script_has_own_code() -> bool:
-    """Return whether a script has imported or defined something, such as a patch, that a new Python would lack."""
+def check_script_of_up() -> None:
+    """Refuse a script that calls `up` and may have patched something, since the nodes start from a new Python."""
+    if taken_arguments[:1] == ["up"] and (packages := _script_packages()):
+        raise UserError(
+            f"the script that calls zactor uses code of {', '.join(packages)}, but the nodes start from a new Python, "
+            "which would lack what that code has patched. Move a patch into the topology's `setup`, and let the script "
+            "start zactor with `subprocess.run` or `os.execv`"
+        )
+
+
+def _script_packages() -> list[str]:
+    """Return the packages of what a script has imported or defined, such as a patch, that a new Python would lack."""
     script = sys.modules["__main__"]
     if script.__spec__ is not None:  # `python -m zactor`
-        return False
+        return []
     values = [value for name, value in vars(script).items() if not name.startswith("__")]
     modules = [value.__name__ for value in values if isinstance(value, ModuleType)]
     modules += [getattr(value, "__module__", "") for value in values if callable(value)]
-    return any(str(module).partition(".")[0] not in _PLAIN_PACKAGES for module in modules)
+    return sorted({str(module).partition(".")[0] for module in modules}.difference(_PLAIN_PACKAGES))

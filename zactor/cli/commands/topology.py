@@ -45,6 +45,7 @@ from zactor.cli.common import (
     with_stops,
     write_out,
 )
+from zactor.cli.hash_seed import check_script_of_up
 from zactor.errors import UserError
 from zactor.live.home.discovery import require_files, running, where_rehearsal_is
 from zactor.live.home.folders import (
@@ -195,12 +196,15 @@ def up(
     arguments.check_flags(
         code=code, watch=watch, back=back, accepted=accepted, inline=inline, take=take, dropped=dropped
     )
+    has_fork_server = CAN_FORK and not inline and not dry_run
+    if has_fork_server:
+        check_script_of_up()
     began_ns = time.time_ns()
     apart = part(reads_input=is_piped) if detach and not dry_run else None
     if isinstance(apart, int):
         raise typer.Exit(apart)
     # The fork server does its imports while this process reads the topology.
-    prepared = None if dry_run or inline or not CAN_FORK else ForkServer.spawned()
+    prepared = ForkServer.spawned() if has_fork_server else None
     with contextlib.nullcontext() if inline else uncollected():
         kept_in = arguments.home_with_releases(file, folder, set_ or ()) if back or accepted else None
         wanted = None if kept_in is None else of_store(kept_in, set_ or (), say, goes_back=back)
