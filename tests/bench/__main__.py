@@ -113,6 +113,9 @@ def _epilog() -> str:
     minutes |= {name: (each.minutes, each.minutes_quick) for name, each in BENCHES.items()}
     return "\n".join(
         [
+            "benchmarks:",
+            *(f"  {name:10} {each.measures}" for name, each in BENCHES.items()),
+            "",
             "durations, on two slow cores with all peers, once these are installed:",
             *(
                 f"  {name:10} about {usual:3g} min; with --quick about {quick:3g} min"

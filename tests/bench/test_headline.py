@@ -40,7 +40,7 @@ def table(*headlines: Headline, scale: Scale = USUAL, looks: tuple[str, ...] = (
         ]
         yield [row for row in rows if row.case.startswith(scale.group) and scale.wants(row.case)]
 
-    benches = {"store": NamedBench(Bench(opened, groups=("one", "two")), 1, 1)}
+    benches = {"store": NamedBench(Bench(opened, groups=("one", "two")), 1, 1, "a store")}
     seen = iter(looks)
     return [row for _, row in asyncio.run(headline.run(headlines, scale, None, lambda: next(seen, ""), benches))]
 

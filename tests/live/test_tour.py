@@ -102,6 +102,10 @@ def test_the_tour_outlasts_faults_of_real_processes(place):
 def test_the_readme_of_configs_names_every_file():
     named = set(re.findall(r"`([\w.-]+)`", (TOUR.parent / "README.md").read_text()))
 
-    files = [*TOUR.parent.iterdir(), *TOUR.with_name("trials").iterdir()]
+    assert named == {path.name for path in TOUR.parent.iterdir() if path.is_file()} - {"README.md"}
 
-    assert named == {path.name for path in files if path.is_file()} - {"README.md"}
+
+def test_each_trial_begins_with_a_comment():
+    trials = TOUR.with_name("trials").glob("*.yaml")
+
+    assert [path.name for path in trials if not path.read_text().startswith("# ")] == []

@@ -24,7 +24,7 @@ def test_a_run_that_once_failed_does_not_fail_again(path: Path) -> None:
     assert result.verdict in ("ok", "idle"), result.because  # a run that was shrunk proves too little to count
 
 
-def test_every_bundle_says_what_it_showed() -> None:
+def test_every_bundle_is_listed_with_its_scripted_test() -> None:
     page = (SEEDS / "README.md").read_text()
 
     assert [path.stem for path in SEEDS.glob("*.json") if f"`{path.stem}`" not in page] == []
