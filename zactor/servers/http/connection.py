@@ -341,7 +341,7 @@ class HttpConnection(HttpToolsProtocol):
             on_lost()
 
     # --- reading
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: Any) -> None:  # bytes; only uvicorn's own method also takes a memoryview
         """Parse the next bytes, and enforce the size limit of a head. After a refusal, discard the bytes."""
         if self._fault is not None:
             return
