@@ -31,7 +31,7 @@ TOPOLOGY = "name: shop\nnodes:\n  tills: {kind: ./shop.py:Till, shards: 1}\n"
 FIELD = ("    amount: int\n", "    amount: int\n    currency: str = 'EUR'\n")
 PROGRAM = """
 import zactor
-from zactor.values import droppable_fields
+from zactor.values.storing import droppable_fields
 from shop import Till
 
 with zactor.launch("topology.yaml", inline=%s) as client:

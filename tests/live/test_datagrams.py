@@ -157,7 +157,7 @@ def test_a_port_exchanges_datagrams_with_an_address_of_ipv6(has_stamps: bool) ->
 
 MOVED = """
 import asyncio, socket, subprocess
-from zactor.live import datagrams
+from zactor.live.ports import datagrams
 
 def ip(words):
     subprocess.run(["ip", *words.split()], check=True)

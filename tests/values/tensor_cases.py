@@ -476,7 +476,7 @@ def output_of(code: str) -> str:
 def test_tools_show_a_stored_tensor_without_any_library() -> None:
     names = ("transposed", "bfloat16", "bool", "no dimension", "empty")
     content = stored.dumps([TENSORS[name] for name in names])
-    code = f"import sys; from zactor.values import stored; print(stored.loads({content!r}, for_people=True))"
+    code = f"import sys; from zactor.values.storing import stored; print(stored.loads({content!r}, for_people=True))"
 
     shown = output_of(f"{code}; assert not {{'torch', 'numpy'}} & set(sys.modules)")
 
@@ -494,7 +494,8 @@ def test_a_value_that_names_a_tensor_imports_torch_if_it_may_and_needs_no_numpy(
     code = f"""
 import sys
 sys.modules["numpy"] = None
-from zactor.values import classes, stored
+from zactor.values.storing import stored
+from zactor.values.types import classes
 content = {stored.dumps(TENSORS["bfloat16"])!r}
 try:
     with classes.without_imports():
