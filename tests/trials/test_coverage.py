@@ -160,5 +160,7 @@ def test_the_summary_has_it_all():
     assert lines[3] == "handlers that never ran: 5 of 7"
     assert lines[4].endswith(" Tank.pour")
     assert re.fullmatch(r"lines that never ran: \d+ of \d+", lines[9])
-    [file] = [line for line in lines[10:] if not re.search("invariants|conftest", line)]  # these patch each run here
+    [file] = [
+        line for line in lines[10:] if not re.search("invariants|conftest|user_modules", line)
+    ]  # these patch runs
     assert re.fullmatch(r"  \S*tanks.py: \d+-\d+, \d+-\d+, \d+, \d+-\d+", file)
