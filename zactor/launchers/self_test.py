@@ -46,8 +46,12 @@ nodes:
 """
 
 GATEWAY = """\
-  api: {kind: gateway.http, links: {nodes: [counter]}, settings: {listen: "127.0.0.1:%d", expose: [counter.Add]}}
+  api:
+    kind: gateway.http
+    links: {nodes: [counter]}
+    settings: {listen: "127.0.0.1:%d", expose: [counter.Add], tokens: false}
 """
+"""The port is open to all local users, since macOS does not tell who calls. It serves only a test counter."""
 
 HAS_HTTP = all(importlib.util.find_spec(name) for name in ("httptools", "uvicorn", "websockets"))
 
