@@ -186,8 +186,7 @@ def test_a_class_that_only_the_path_finds_is_named_by_its_module_and_shipped_kin
                 ),
                 (
                     ["-m", "store.till"],
-                    {"store/till.py": f"from rates import PRICE{TILL}", "rates.py": "PRICE=7"}
-                    | {"store/__init__.py": "", "store/rates.py": ""},
+                    {"store/till.py": f"from rates import PRICE{TILL}", "rates.py": "PRICE=7", "store/rates.py": ""},
                 ),
                 (["-"], {name.removeprefix("src/"): source for name, source in STORE.items()}),
                 (["-m", "pytest", "-qs", "-o", "pythonpath=src"], STORE | {"test_till.py": LAUNCH}),
