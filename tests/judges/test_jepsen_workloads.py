@@ -145,6 +145,10 @@ def test_the_judge_of_a_user_gets_the_values_of_jepsen(judge, tmp_path):
     )
 
 
+def test_a_discarded_set_is_passed_over():
+    assert list(edn_entries("#_#{1} {:value [#_#{2} 3]}", "h")) == [(1, {"value": [3]})]
+
+
 def test_damaged_edn_gives_plain_values_or_an_error_for_users():
     text = edn('cas [0 [1 2]]; read > #{"a"}')
     errors = 0

@@ -18,8 +18,8 @@ from zactor.values.texts.phrases import shortened
 _APOSTROPHE = "\N{MODIFIER LETTER APOSTROPHE}"
 """Stands for the `'` in a name such as `:op'`, which Clojure allows. The library takes this sign for a letter."""
 
-_PARTS = re.compile(r"""\#?"[^"\\]*(?:\\.[^"\\]*)*"|;.*|\#?\{|(?:\\.|[^\s,()\[\]{}";\\])+|[^\s,]""")
-"""Matches a text, a comment, the start of a map or a set, a word or a character, or any other sign."""
+_PARTS = re.compile(r"""\#?"[^"\\]*(?:\\.[^"\\]*)*"|;.*|\#_|\#?\{|(?:\\.|[^\s,()\[\]{}";\\])+|[^\s,]""")
+"""Matches a text, a comment, a discard, the start of a map or a set, a word or a character, or any other sign."""
 
 _PASSED_OVER = re.compile(r";|\#[A-Za-z]")
 """Matches the start of a comment or a tag."""
