@@ -163,8 +163,7 @@ NEVER_NS = 1 << 61
 DAY_S = 86_400
 LONG_S = 3 * 366 * DAY_S
 """A larger plain number is refused as a time, unless it is a whole number of days. Python gives `Nanoseconds` no say
-in `0.5 * expiry` and `int(expiry)`, so only its size shows that such a result is in nanoseconds: from 95 ms on.
-Many durations, such as `3h`, also look like whole days. So a whole number of millions is refused in any case."""
+in `0.5 * expiry` and `int(expiry)`, so only its size shows that such a result is in nanoseconds: from 95 ms on."""
 
 WAIT_NS_MAX = 1 << 62
 """The longest finite wait: 146 years. A longer one would not fit into a frame or a recording."""
@@ -185,13 +184,18 @@ def to_ns(span: TimeSpan) -> int:
         return NEVER_NS if span > 0 else 0
     except TypeError:
         raise TypeError(f"expected seconds as a number, a timedelta or a Duration setting, found {span!r}") from None
-    is_long = span > LONG_S and (span % DAY_S or not span % 10**6) and is_from_caller(span)
+    is_long = span > LONG_S and not _means_days(span) and is_from_caller(span)
     if is_long or (type(span) in _IN_NANOSECONDS and span):
         raise TypeError(
             f"{place_of_caller()}the time {span:,} seems to be in nanoseconds, but a plain number counts as seconds. "
             "Divide a Duration by 1e9, as in `self.expiry / 1e9 / 2`. To wait for years, give a timedelta or math.inf"
         )
     return span_ns if span_ns < WAIT_NS_MAX else WAIT_NS_MAX
+
+
+def _means_days(span: float) -> bool:
+    """Return whether seconds are whole days. So are the nanoseconds of `3h`, but those are also whole milliseconds."""
+    return span % DAY_S == 0 and span % DURATION_NS["ms"] != 0
 
 
 def to_seconds(span: TimeSpan) -> float:
