@@ -389,7 +389,7 @@ class Files:
     def put_tree(
         self, local: Path, path: str, *, resume: bool = False, progress: trees.TreeProgress | None = None
     ) -> trees.TreeReport:
-        """Upload the local file or folder `local` to `path`, with its links, and with modes as `cp` gives them.
+        """Upload the local file or folder `local` to `path`. Links are kept, and modes are set as by `cp`.
 
         Return a report, as `copy_tree` does. With `resume=True`, skip the files that are already stored with the same
         size and checksum.
@@ -399,7 +399,7 @@ class Files:
     def get_tree(
         self, path: str, local: Path, *, resume: bool = False, progress: trees.TreeProgress | None = None
     ) -> trees.TreeReport:
-        """Download the file or folder `path` to the local path `local`, with its links, and modes as `cp` gives them.
+        """Download the file or folder `path` to the local path `local`. Links are kept, and modes are set as by `cp`.
 
         Return a report, as `copy_tree` does. `resume=True` has two effects:
 
