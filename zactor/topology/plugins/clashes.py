@@ -94,9 +94,11 @@ def hidden(file: UsersFile, *, is_inline: bool) -> Iterator[str]:
     """Describe each module in a file's own folders that the file imports in vain, since an installed one hides it."""
     # Within a package, `logging.py` is imported by its full name, and so is not meant by `import logging`.
     folders = [each for each in file.folders if "." not in file.module or not kept_code.is_file(each / "__init__.py")]
-    is_script = main_file.script_at(file.path) is not None
+    script = main_file.script_at(file.path)
+    if script is not None and script.__package__:  # `python -m store.till` does not search `store`
+        folders = [each for each in folders if each != file.path.parent]
     names = {name for folder in folders for name in _names_in(folder)}
-    texts = {name: hiding(name, folders, is_kept_in_nodes=not (is_script or is_inline)) for name in names}
+    texts = {name: hiding(name, folders, is_kept_in_nodes=not (script or is_inline)) for name in names}
     if not any(texts.values()):  # so no source has to be parsed
         return
     for each in _imports_from(file):
