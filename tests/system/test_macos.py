@@ -217,7 +217,10 @@ def test_the_self_test_reports_a_wrong_assumption_and_stops_at_a_failed_command(
 @pytest.mark.live
 @pytest.mark.extra
 def test_every_line_of_the_tutorial_for_one_computer(mac):
-    Reader(mac.folder, mac.environment).follow(on_a_free_port(ON_ONE_COMPUTER))
+    open_port = "{listen:", "{tokens: false, listen:"  # as the page tells the user of a Mac
+    blocks = [each._replace(text=each.text.replace(*open_port)) for each in ON_ONE_COMPUTER]
+
+    Reader(mac.folder, mac.environment).follow(on_a_free_port(blocks))
 
 
 @pytest.mark.extra
