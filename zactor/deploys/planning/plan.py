@@ -160,6 +160,8 @@ class PlannedChange:
         command = self.command
         goes_back = self.part.is_whole and is_return(command.store, self.wanted, self.dropped)
         names = with_state(self.wanted.topology, command.home, self.changes, self.consent, is_all=goes_back)
+        silent = names - self._answering(names)
+        names -= {name for name in silent if is_named(self.wanted.topology, node_name(name), self.consent.adopt)}
         wanted, names = as_stored(command.home, self.wanted, names, self.consent)
         answering = self._answering(names) if self.part.is_whole else set()
         if goes_back:

@@ -85,31 +85,37 @@ def folders_of(home: Home, topology: Topology, node: str) -> list[Path]:
     return [own, *(each for each in own.iterdir() if each.name.isdecimal())]  # with replicas or without, as it last ran
 
 
-def objection_in_folders(home: Home, topology: Topology, instance: Instance) -> str:
+def objection_in_folders(home: Home, topology: Topology, instance: Instance, unread: list[str] | None = None) -> str:
     """Return why the imported code of a node with keys or copies does not fit the state in its folders, or "".
 
-    For new code, the folders on other hosts are copied here meanwhile.
+    For new code, the folders on other hosts are copied here meanwhile. If too few of them come, `unread` gets why.
     """
     from zactor.stateful.checks.stored_entities import objection_of_folders  # it brings the simulator along
 
     is_new_code = has_new_code(home, topology, instance)
+    troubles: list[str] = []
     with scratch_folder(None) as copies:
         folders = folders_of(home, topology, instance.node)
         if not folders and is_new_code and topology.hosts:
-            found = stored_folders(home, topology, instance.node, copies, [])
+            found = stored_folders(home, topology, instance.node, copies, troubles)
             folders = [folder for kind, folder in found if kind == state_kind(instance)]
-        if not folders:
-            return ""
-        try:
-            with within(environment_of(topology, instance)):
+        if folders:
+            # The launcher checks damaged folders next, and names the choices.
+            with contextlib.suppress(Corrupt, OSError), within(environment_of(topology, instance)):
                 is_return = droppable_fields.is_counting()
                 return objection_of_folders(instance, folders, is_new_code=is_new_code, opens_keyless=is_return)
-        except (Corrupt, OSError):  # the launcher checks the folders next, and names the choices
-            return ""
+    if unread is not None:
+        unread += troubles
+    return ""
 
 
-def copies_to_try(home: Home, topology: Topology, instances: list[Instance]) -> dict[str, bytes]:
-    """Return a copy of the state of each stopped durable actor that has an unfinished step, or gets new code."""
+def copies_to_try(
+    home: Home, topology: Topology, instances: list[Instance], unread: list[str] | None = None
+) -> dict[str, bytes]:
+    """Return a copy of the state of each stopped durable actor that has an unfinished step, or gets new code.
+
+    `unread` gets why the state for new code cannot be reached.
+    """
     from zactor.launchers.backup.transfer import files_at  # slow to import
 
     copies = copies_with_steps(home, topology, [each.name for each in instances])
@@ -119,10 +125,15 @@ def copies_to_try(home: Home, topology: Topology, instances: list[Instance]) -> 
         if each.name in records and records[each.name].is_durable and has_new_code(home, topology, each):
             names_by_place.setdefault(records[each.name].place.key, []).append(each.name)
     for names in names_by_place.values():
-        with contextlib.suppress(UserError, Corrupt, OSError):  # the launcher checks the folders next
+        try:
             files = files_at(records[names[0]].place, home).export(StateJob("export", tuple(names), is_durable=True))
             _generation, states = msgspec.msgpack.decode(b"".join(piece for _, pieces in files for piece in pieces))
             copies |= {name: write_copy(Entries(values)) for name, values in states.items() if ATTRIBUTES in values}
+        except Corrupt:  # the launcher checks the folders next
+            continue
+        except (UserError, OSError) as problem:
+            if unread is not None:
+                unread.append(str(problem))
     return copies
 
 
