@@ -121,22 +121,22 @@ def test_no_field_is_misread_while_processes_of_two_versions_talk(tmp_path: Path
     assert "undecodable" not in logged
 
 
-def test_a_restart_says_before_whom_it_will_not_understand(tmp_path: Path) -> None:
+def test_a_restart_is_refused_and_says_whom_the_node_would_not_understand(tmp_path: Path) -> None:
     write(tmp_path, 0)
     with Launched(tmp_path, TOPOLOGY) as launched:
         launched.ready()
         source = (tmp_path / "bank.py").read_text()
         (tmp_path / "bank.py").write_text(source.replace("cents", "amount"))
 
-        done = zactor("restart", "bank", "-t", str(launched.file), folder=tmp_path)
+        done = zactor("restart", "bank", "-t", str(launched.file), folder=tmp_path, code=1)
 
     assert "bank and the running process payer will not understand each other" in done.stderr
     assert "Transfer(source, target, cents) was sent" in done.stderr
     assert 'amount = field(was="cents")' in done.stderr
-    assert "restart payer`" in done.stderr
+    assert "zactor restart --changed" in done.stderr
     replayed = zactor("replay", "bank", "-t", str(launched.file), folder=tmp_path, code=4)
     assert "recorded  bank.Transfer" in replayed.stdout
     assert "as Transfer(source, target, cents)" in replayed.stdout
     changed = "the message's class has changed, and is now Transfer(source, target, amount)"
     assert f"{changed}; replay with the code that made the recording" in replayed.stdout
-    assert "bank: restarted" in done.stdout
+    assert "restarted" not in done.stdout
