@@ -84,7 +84,7 @@ KEYS: dict[str, dict[str, Key]] = {
         "overflow": Key(
             "overflow: drop",
             "What happens when the mailbox is full. With `fail`, `tell` raises `Overloaded`. With `drop`, the "
-            "message is dropped and counted.",
+            "message is dropped and counted. The key overrides the option of a link, and affects only `tell`.",
             "what the link of the sender says",
         ),
         "restart": Key("restart: {limit: 20 in 60s}", "The [restart policy](#restart).", "that of the class"),
