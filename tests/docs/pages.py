@@ -61,6 +61,12 @@ def examples(page: Path) -> Iterator[Example]:
         yield Example(slug(titles[-1]) if titles else "", found[1], found[2])
 
 
+def block_of(page: Path, words: str) -> str:
+    """The text of the one block of a page that has these words."""
+    (text,) = (each.text for each in examples(page) if words in each.text)
+    return text
+
+
 def links(page: Path) -> list[str]:
     """The targets of all links of a page, but for those of the web."""
     text = _CODE.sub("", _BLOCK.sub("", page.read_text()))
