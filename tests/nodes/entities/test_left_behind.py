@@ -1,4 +1,4 @@
-"""Copies that `zactor state recover` has left behind confirm nothing, also while the recovered copy is stopped."""
+"""`zactor state recover` passes over the copies that are lost, and these confirm nothing afterwards."""
 
 from __future__ import annotations
 
@@ -46,3 +46,20 @@ def test_old_copies_confirm_nothing_after_a_recovery(tmp_path: Path) -> None:
 
         run("start box/2")
         assert int(eventually(add)) >= 3
+
+
+def test_a_recovery_passes_over_the_processes_that_hang(tmp_path: Path) -> None:
+    def run(line: str) -> str:
+        return zactor(*line.split(), folder=tmp_path).stdout.strip()
+
+    (tmp_path / "counter.py").write_text(COUNTER)
+    with private_runtime(), Launched(tmp_path, TOPOLOGY) as launched:
+        launched.ready()
+        assert run("ask box add") == "1"
+        eventually(lambda: run("ps box --json").count('"lag":0') == 3)
+        for name in ("box/0", "box/1"):
+            run(f"fault pause {name} --for 10m")
+
+        eventually(lambda: "goes on from" in run("state recover box"))
+
+        assert run("ask box add --timeout 60s") == "2"

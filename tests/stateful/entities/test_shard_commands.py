@@ -9,7 +9,7 @@ import pytest
 from zactor import ActorStopped, AskTimeout, ConnectionLost, UserError
 from zactor.replication.members.resizing import MayGo, ResizeVerdict, Welcome
 from zactor.stateful.entities import cli_drain, cli_shards
-from zactor.stateful.entities.copies import CopyStatus, DescribeShards, DrainProcesses, RecoverShards, ShardStatus
+from zactor.stateful.entities.copies import CopyStatus, DescribeShards, DrainProcesses, ShardStatus
 from zactor.stateful.entities.messages import ShardCounts
 
 GOING = ("c/2",)
@@ -22,21 +22,14 @@ def client_with(*answers):
     return AsyncMock(book=book, names=lambda _node: names, answer_s=float, ask=AsyncMock(side_effect=answers))
 
 
-@pytest.mark.parametrize(
-    ("message", "error", "asked"),
-    [
-        (RecoverShards(), ActorStopped(), ["c/1", "c/2"]),
-        (RecoverShards(), ConnectionLost("", "not sent"), ["c/1", "c/2"]),
-        (RecoverShards(), ConnectionLost("", "sent"), ["c/1"]),
-        (RecoverShards(), AskTimeout(), ["c/1"]),
-        (DescribeShards(), AskTimeout(), ["c/1", "c/2"]),
-    ],
-)
-def test_the_next_process_is_asked_only_if_that_repeats_no_change(message, error, asked):
-    client = client_with(error, error)
+@pytest.mark.parametrize("error", [ActorStopped(), ConnectionLost("", "sent"), AskTimeout()])
+def test_the_next_process_is_asked_if_one_does_not_describe_the_shards(error):
+    client = client_with(error, (), error, error)
+
+    assert asyncio.run(cli_shards.first_description(client, "c", 20)) == ("c/2", ())
+    assert [call.args for call in client.ask.mock_calls] == [(name, DescribeShards(), 10) for name in ("c/1", "c/2")]
     with pytest.raises(type(error)):
-        asyncio.run(cli_shards.ask_any(client, "c", message, 1))
-    assert [call.args[0] for call in client.ask.mock_calls] == asked
+        asyncio.run(cli_shards.first_description(client, "c"))
 
 
 def test_ps_and_why_show_a_shard_with_a_leader_and_one_without():

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from zactor.cli.client import TopologyClient
 from zactor.cli.node_reports import SHARD_REPORTS, ShardReports, ShardSummary
-from zactor.errors import ActorStopped, ConnectionLost, Failure, UserError
+from zactor.errors import ActorStopped, Failure, UserError
 from zactor.kernel.addresses import parse_address, shard_of, slots_of
 from zactor.live.home.folders import command_name
-from zactor.message import Message
 from zactor.stateful.entities.copies import CopyStatus, DescribeShards, ShardStatus
 from zactor.stateful.entities.messages import CountShard, ShardCounts
-
-A = TypeVar("A")
 
 DESCRIBE_S = 3.0
 """Seconds for a process to describe the shards. The process itself waits up to a second for its peers."""
@@ -35,35 +32,34 @@ def check_started(client: TopologyClient, node: str) -> None:
         raise UserError(f"{node} is stopped; start it first: {command_name()} start {node}")
 
 
-async def ask_any(client: TopologyClient, node: str, message: Message[A], timeout_s: float) -> A:
-    """Ask the processes of a node in turn, until one has answered or refused. Raises `Failure`."""
+async def first_description(
+    client: TopologyClient, node: str, timeout_s: float = 0.0
+) -> tuple[str, Sequence[ShardStatus]]:
+    """Ask the processes of a node in turn for its shards. Return the first that answers, and its answer.
+
+    Each process gets its share of `timeout_s`, and at least `DESCRIBE_S`. Raises `Failure`.
+    """
+    await client.reach(client.names(node))
     book = client.book
     running = [name for name in client.names(node) if name not in book.stopped]
+    each_s = max(client.answer_s(DESCRIBE_S), timeout_s / max(1, len(running)))
     failure: Failure = ActorStopped(f"{node} is stopped; start it first: zactor start {node}")
     for name in sorted(running, key=lambda name: not book.processes[book.nodes[name]].endpoint):
         try:
-            return await client.ask(name, message, timeout_s)
+            return name, await client.ask(name, DescribeShards(), each_s)
         except Failure as problem:
-            is_unheard = isinstance(problem, ActorStopped) or (isinstance(problem, ConnectionLost) and not problem.sent)
-            if not (is_unheard or message.idempotent):
-                raise
             failure = problem
     raise failure
 
 
 async def shard_rows(client: TopologyClient, node: str) -> list[dict[str, Any]]:
     """Return the rows of `ps NODE --json`. The counts of a shard that does not answer are None. Raises `Failure`."""
-    shards = await _described(client, node)
+    _, shards = await first_description(client, node)
     counts = await asyncio.gather(*(_counts(client, node, each, len(shards)) for each in shards))
     return [
         {"node": node} | msgspec.to_builtins(status) | {name: getattr(found, name, None) for name in _COUNTS}
         for status, found in zip(shards, counts, strict=True)
     ]
-
-
-async def _described(client: TopologyClient, node: str) -> Sequence[ShardStatus]:
-    await client.reach(client.names(node))
-    return await ask_any(client, node, DescribeShards(), client.answer_s(DESCRIBE_S))
 
 
 async def _counts(client: TopologyClient, node: str, status: ShardStatus, shards: int) -> ShardCounts | None:
@@ -78,7 +74,7 @@ async def _counts(client: TopologyClient, node: str, status: ShardStatus, shards
 async def shard_at(client: TopologyClient, address: str) -> ShardStatus:
     """Return the shard that has an entity. Raises `Failure`."""
     node, _, slot = parse_address(address)
-    shards = await _described(client, node)
+    _, shards = await first_description(client, node)
     return shards[shard_of(slot, len(shards))]
 
 
