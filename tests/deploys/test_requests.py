@@ -29,7 +29,7 @@ from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases import dropped
 from zactor.deploys.releases.dropped import with_dropped
 from zactor.deploys.releases.gathering import PresentCode
-from zactor.deploys.releases.store import DONE
+from zactor.deploys.releases.store import DONE, release_before
 from zactor.deploys.rollout.changes import NodeChange
 from zactor.errors import Refused, UserError
 from zactor.kernel.actors.stopping import POSTPONED, UNFINISHED
@@ -161,6 +161,16 @@ def test_a_silent_process_is_restarted_unless_it_is_gone_or_out_of_reach(command
 
     assert (commands.back() if goes_back else commands.up()) == (FAILED if state == "away" else OK)
     assert (commands.codes()[0], commands.steps) == (code, [B, restarted])
+
+
+@pytest.mark.parametrize(("state", "is_repeated"), [("away", True), ("gone", False)])
+def test_a_rollback_that_has_missed_a_host_is_repeated_and_leads_no_further_back(commands, state, is_repeated):
+    commands.silence("a/0", state)
+
+    commands.back()
+
+    releases = commands.store.releases()
+    assert (release_before(releases) == releases[0].number) == is_repeated
 
 
 def test_a_restart_of_all_changed_nodes_fails_if_a_host_is_away(commands: Commands) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from zactor.deploys.planning.wanted import WantedRelease
 from zactor.deploys.releases.kept_topology import changed_secrets
 from zactor.deploys.releases.running import writing
-from zactor.deploys.releases.store import DONE, FAILED, HALFWAY, Release, ReleaseStore, way_on
+from zactor.deploys.releases.store import DONE, FAILED, HALFWAY, HOST_AWAY, Release, ReleaseStore, way_on
 from zactor.deploys.rollout.halts import Halts
 from zactor.errors import UserError
 from zactor.launchers.control import UseCode, ask_launcher
@@ -62,10 +62,12 @@ class ReleaseCommand:
             yield
 
     @contextlib.contextmanager
-    def recorded(self, wanted: WantedRelease, nodes: Collection[str], *, is_whole: bool) -> Iterator[RequestOutcome]:
+    def recorded(
+        self, wanted: WantedRelease, nodes: Collection[str], *, is_whole: bool, lacks_host: bool = False
+    ) -> Iterator[RequestOutcome]:
         """Keep a release, and note how the block ends. The block adds its failures to the outcome that it gets.
 
-        `is_whole` says that all nodes get the release's code.
+        `is_whole` says that all nodes get the release's code. `lacks_host` says that a host which is away does not.
         """
         outcome = RequestOutcome()
         if not self.has_releases:
@@ -101,15 +103,15 @@ class ReleaseCommand:
                 self.say(f"release {self.release.number} has stopped halfway; {way_on(self.release)}")
             raise
         failures = (f"{name}: {outcome.failed[name]}" for name in outcome.not_done())
-        self._end(next(failures, "").partition("\n")[0])
+        self._end(next(failures, "").partition("\n")[0], HOST_AWAY if lacks_host else "")
 
     def use_code(self, codes: dict[str, str]) -> None:
         """Give processes that go on other code for their later imports."""
         if codes:
             ask_launcher(self.home, UseCode(codes, self.timeout_s))
 
-    def _end(self, failure: str) -> None:
-        self.store.end(self.release, FAILED if failure else DONE, failure)
+    def _end(self, failure: str, remark: str = "") -> None:
+        self.store.end(self.release, FAILED if failure else DONE, failure or remark)
 
     def _wait_for_launcher(self) -> None:
         ask_launcher(self.home, UseCode({}, self.timeout_s))

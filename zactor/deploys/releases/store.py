@@ -56,6 +56,9 @@ IN_PROGRESS = "in progress"
 INTERRUPTED = "its command was interrupted"
 """The reason (`because`) that is stored when the launcher finishes a rollback by itself."""
 
+HOST_AWAY = "a host was away, and has kept its code"
+"""The reason that is stored when a release is done only on the hosts that answer."""
+
 GIT_S = 2.0
 """Seconds for git to name the commit."""
 
@@ -430,13 +433,13 @@ def _code_and_env(topology: Topology) -> dict[str, object]:
 def release_before(releases: list[Release]) -> int:
     """Return the number of the release to which `up --back` leads, or 0. An unfinished return is finished.
 
-    A return whose command was interrupted counts as unfinished, also if the launcher has finished it. The operator was
+    A return that is done counts as unfinished if its command was interrupted, or if a host was away. The operator was
     told to repeat that command, and must not get a still earlier release for it.
     """
     if not releases:
         return 0
     last = releases[-1]
-    is_finished = last.outcome == DONE and last.because != INTERRUPTED
+    is_finished = last.outcome == DONE and not last.because
     if last.restores and not is_finished:
         return last.restores
     return last.before
