@@ -172,7 +172,7 @@ def run_up(
             return runner.run(while_serving(topology, home, work, say))
 
 
-async def _announce_ready(topology: Topology, run: Run, started_s: float) -> None:
+async def _announce_ready(topology: Topology, home: Home, run: Run, started_s: float) -> None:
     """Print each node with its pid, the time of the start, and the commands under the topology's `try`."""
     pids = run.pids()
     degraded = await run.degraded()
@@ -204,7 +204,7 @@ async def _announce_ready(topology: Topology, run: Run, started_s: float) -> Non
             program, blank, arguments = command.partition(" ")
             announce(f"  {command_name() if program == 'zactor' else program}{blank}{arguments}")
     if run.is_on_hold:
-        announce(f"{topology.name} is held; see the work that waits: {command_name()} hold list")
+        announce(f"{topology.name} is held; see the work that waits: {command_name()} hold list{home.rehearsal_flag}")
 
 
 def _signals(asked: asyncio.Event, hurry: Callable[[], None], kill: Callable[[], None]) -> list[int]:
@@ -279,7 +279,7 @@ async def _serve(
     overdue = None
     try:
         if await launcher.start(startup_s):
-            await _announce_ready(topology, launcher.run, started_s)
+            await _announce_ready(topology, home, launcher.run, started_s)
             applied = OK
             if left is not None and left.changes:
                 applied = await _apply(launcher, left.changes, wanted, startup_s, consent)

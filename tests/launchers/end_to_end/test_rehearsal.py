@@ -75,7 +75,9 @@ def test_a_rehearsal_is_found_only_by_its_folder_and_leaves_the_real_topology_al
         assert run("ask till Add -t rehearsed") == "1"
         run("save saved -t rehearsed")
         run("restore saved --rehearsal --dir drill")
-        assert "a rehearsal" in run("up -d --dir drill --timeout 90s")
+        started = run("up -d --dir drill --timeout 90s")
+        assert ("a rehearsal" in started, f"hold list --dir {tmp_path / 'drill'}" in started) == (True, True), started
+        assert run("hold list --dir drill").endswith(f"hold release --dir {tmp_path / 'drill'}")
         assert "the topology is held" in run("ask desk Where --dir drill", code=1)
         run("hold release --dir drill")
         assert "nothing to change" in run("up --dir drill")

@@ -94,7 +94,7 @@ def restore_state(
             f"the schedules of {', '.join(doubtful)} were stored by zactor 0.9.0 or earlier, and a missed run gets the "
             "idempotency keys of that release. If a later release has made that run already, it had other keys"
         )
-    _say_next_start(head, wanted, home)
+    _say_next_start(head, wanted, home, has_doubtful=bool(doubtful))
 
 
 def _replace(places: dict[str, ReplaceableState], given: GivenSave, wanted: Topology, home: Home) -> None:
@@ -170,15 +170,16 @@ def _flag_for_code(head: SaveHead, home: Home) -> str:
     return ""
 
 
-def _say_next_start(head: SaveHead, wanted: Topology, home: Home) -> None:
+def _say_next_start(head: SaveHead, wanted: Topology, home: Home, *, has_doubtful: bool) -> None:
     file = "" if wanted.file == str(DEFAULT_FILE) else f" {wanted.file}"
     # Without the folder of a rehearsal, the command would start the real state.
     folder = "" if home.folder == home_of(wanted, None).folder else f" --dir {shlex.quote(shown(home.folder.parent))}"
     held_start = f"{command_name()} up -d --hold{_flag_for_code(head, home)}{file}{folder}"
     if wanted.has_durable_state:
         say("the timers, schedules, steps and messages since the backup will happen again")
+        schedules = "of the other schedules" if has_doubtful else "of a Schedule"
         say(
-            "workflow runs in the backup, and runs of a Schedule, keep their idempotency keys; other repeated work "
+            f"workflow runs in the backup, and runs {schedules}, keep their idempotency keys; other repeated work "
             "gets new ones"
         )
     if is_held(home) or home.is_rehearsal:

@@ -75,7 +75,7 @@ def list_(
                 say(f"cannot list all the waiting work of {spec.name}: {problem}")
                 code = FAILED
         if not as_json:
-            _print(rows, counts)
+            _print(rows, counts, client.home)
         return code
 
     run(work, *flags)
@@ -96,12 +96,12 @@ async def _due_work(client: TopologyClient, spec: NodeSpec, timeout_s: float) ->
                 yield DueWork(instance.name, "start", instance.kind)
 
 
-def _print(rows: list[DueWork], counts: Counter[str]) -> None:
+def _print(rows: list[DueWork], counts: Counter[str], home: Home) -> None:
     if rows:
         cells = [(each.address, each.sort, each.name, each.to, _time_of(each.due_ns)) for each in rows]
         print_table(("WHERE", "WHAT", "NAME", "TO", "DUE"), cells)
     summary = ", ".join(counted(count, sort) for sort, count in counts.items())
-    typer.echo(f"{summary or 'nothing is due'}; end the hold with: {command_name()} hold release")
+    typer.echo(f"{summary or 'nothing is due'}; end the hold with: {command_name()} hold release{home.rehearsal_flag}")
     if counts.total() > len(rows):
         say(f"the table has only {ROWS_MAX} rows of each node; --json lists all")
 

@@ -19,6 +19,7 @@ import hashlib
 import os
 import re
 import secrets
+import shlex
 import shutil
 import stat
 import tempfile
@@ -178,6 +179,11 @@ class Home:
     def is_rehearsal(self) -> bool:
         """Whether `restore --rehearsal` has made the state."""
         return ((self.restored if self.restored.exists() else self.state) / REHEARSAL).exists()
+
+    @property
+    def rehearsal_flag(self) -> str:
+        """The end of a suggested command that would otherwise reach the real topology, and not this rehearsal."""
+        return f" --dir {shlex.quote(str(self.folder.parent))}" if self.is_rehearsal else ""
 
     @property
     def sockets(self) -> Path:
