@@ -34,3 +34,4 @@ sim:
   judges:
     [linearizable, paxos.is_safe, kv.session, kv.bounded, kv.eventual, kv.watches, kv.locks, kv.once, kv.leases]
   settles: [paxos.agree, kv.leases_end]
+  allow: [Reconfigure, Resign]  # the operator also asks acceptors, which never lead, and only name the leader
