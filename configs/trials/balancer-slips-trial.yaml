@@ -28,3 +28,4 @@ sim:
     - pick()  # the policy raises here, or picks things that are no workers
     - Burnt  # the workers fail on purpose from time to time
     - Broken  # the workers crash on purpose, and are restarted
+    - Hold  # it never succeeds: its caller cancels it, unless a worker fails first

@@ -32,3 +32,4 @@ sim:
   allow:
     - Burnt  # the workers fail on purpose from time to time
     - Broken  # the workers crash on purpose, and are restarted
+    - Hold  # it never succeeds: its caller cancels it, unless a worker fails first
