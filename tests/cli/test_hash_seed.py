@@ -11,6 +11,7 @@ from types import ModuleType, SimpleNamespace
 
 import pytest
 
+from tests.support.core_alone import KEYED
 from zactor.cli import hash_seed
 from zactor.cli.main import run
 from zactor.recording.file import HEAD_ABOUT, read
@@ -61,7 +62,7 @@ def test_a_bundle_and_a_replay_repeat_the_order_of_a_set(tmp_path: Path) -> None
     assert again.stdout.splitlines()[0] == first.stdout.splitlines()[0]
 
 
-TAGS = """
+TAGS = f"""
 from zactor import Actor, method
 
 
@@ -72,7 +73,7 @@ class Tags(Actor):
         return self.last
 
 
-class Kept(Actor, durable=True, keyed=True):
+class Kept(Actor, **{KEYED}):
     @method
     def distinct(self, text: str) -> list[str]:
         return list(set(text))

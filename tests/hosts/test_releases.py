@@ -11,7 +11,6 @@ import pytest
 from tests.deploys.project import until
 from tests.deploys.test_live import FILES
 from tests.hosts.lab import lab, missing
-from tests.stateful.checks.test_renamed_attributes import COUNTERS
 
 pytestmark = [pytest.mark.extra, pytest.mark.skipif(missing() != "", reason=missing())]
 
@@ -63,28 +62,3 @@ def test_a_host_runs_the_accepted_code_and_goes_back(tmp_path: Path) -> None:
         crash("c")
         assert said(host="c") == "one"
         zactor("down", "c")
-
-
-@pytest.mark.parametrize(("node", "address"), [("one", "one"), ("many", "many:a")])
-def test_a_node_whose_state_cannot_be_read_gets_no_new_code(tmp_path: Path, node: str, address: str) -> None:
-    topology = """name: counted
-hosts: {a: {address: 10.0.0.1}, b: {address: 10.0.0.2}}
-nodes:
-  one: {kind: ./counters.py:Counter, host: b}
-  many: {kind: ./counters.py:Counters, shards: 1, host: b}
-"""
-    with lab(tmp_path, "a", "b") as hosts:
-        file = hosts.home("a") / "counters.py"
-        file.write_text(COUNTERS)
-        file.with_name("topology.yaml").write_text(topology)
-        hosts.zactor("a", "up", "-d")
-        hosts.zactor("a", "ask", address, "Add", "--timeout", "60s")
-        hosts.power_off("b")
-
-        file.write_text(COUNTERS.replace("total", "hits"))
-        done = hosts.zactor("a", "restart", node, check=False)
-        assert (done.returncode, f"the code of {node} cannot be checked" in done.stderr) == (1, True), done
-
-        hosts.power_on("b")
-        until(lambda: '"away"' not in hosts.zactor("a", "ps", "--json", check=False).stdout)
-        assert hosts.zactor("a", "ask", address, "Add", "--timeout", "60s").stdout == "2\n"

@@ -8,6 +8,7 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
+from tests.support.core_alone import HAS_PLATFORM
 from zactor.cli.main import run as zactor
 from zactor.sim import runner
 from zactor.sim.faultless.course import ClientLoad, load_after
@@ -21,7 +22,7 @@ SOURCE = '''
 import asyncio
 from collections.abc import AsyncIterator
 
-from zactor import Actor, Failure, Keyed, Message, Ref, Refused, Stream, Topic, Workflow, Workload, method, on
+from zactor import Actor, Failure, Keyed, Message, Ref, Refused, Stream, Topic, Workload, method, on
 
 
 class Serve(Message[None]):
@@ -143,6 +144,44 @@ class Front(Actor):
         self.tell(child, Back.slow())
 
 
+class Guest(Workload):
+    front: Ref[Serve]
+
+    async def run(self) -> None:
+        while True:
+            operation = self.invoke("serve")
+            try:
+                self.answered(operation, await self.ask(self.target(), Serve(number=self.rng.randrange(10))))
+            except Failure as failure:
+                self.unknown(operation, failure)
+            await self.sleep(0.2)
+
+    def target(self):
+        return self.front
+
+
+class Reader(Guest):
+    async def run(self) -> None:
+        self.subscribe(self.front, "sales")
+        await super().run()
+
+    @on
+    def sold(self, message: Sale) -> None:
+        pass
+
+
+class Shopper(Guest):
+    front: Keyed[Serve]
+
+    def target(self):
+        return self.front[str(self.rng.randrange(5))]
+'''
+
+DURABLE = """
+
+from zactor import Workflow
+
+
 class Keeper(Actor, durable=True):
     each: str = "None"
 
@@ -181,40 +220,7 @@ class Office(Actor, durable=True):
         self.tell(self.claims[str(self.served)], message)
         if self.approves:
             self.tell(self.claims[self.approves.replace("N", str(self.served))], Approve())
-
-
-class Guest(Workload):
-    front: Ref[Serve]
-
-    async def run(self) -> None:
-        while True:
-            operation = self.invoke("serve")
-            try:
-                self.answered(operation, await self.ask(self.target(), Serve(number=self.rng.randrange(10))))
-            except Failure as failure:
-                self.unknown(operation, failure)
-            await self.sleep(0.2)
-
-    def target(self):
-        return self.front
-
-
-class Reader(Guest):
-    async def run(self) -> None:
-        self.subscribe(self.front, "sales")
-        await super().run()
-
-    @on
-    def sold(self, message: Sale) -> None:
-        pass
-
-
-class Shopper(Guest):
-    front: Keyed[Serve]
-
-    def target(self):
-        return self.front[str(self.rng.randrange(5))]
-'''
+"""
 
 _numbers = count()
 
@@ -222,7 +228,7 @@ _numbers = count()
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("faultless")
-    (folder / "resting.py").write_text(SOURCE)
+    (folder / "resting.py").write_text(SOURCE + DURABLE * HAS_PLATFORM)
     return folder
 
 

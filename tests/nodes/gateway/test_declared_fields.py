@@ -501,7 +501,10 @@ def test_a_default_may_be_infinite_and_bytes_may_look_so():
 
 
 def test_the_gateway_itself_shows_an_answer_with_unset_fields():
-    route = route_of(types.new_class("Fetch", (Message[list[Address]],)))
+    class Fetch(Message[list[Address]]):
+        pass
+
+    route = route_of(Fetch)
     output = Opaque(name="", body=encoded(packed([Address(city="Oslo")], list[Address])))
 
     assert plain_here(route, output) == [{"city": "Oslo", "street": None}]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.deploys.project import until
+from tests.hosts.lab import lab, missing
 from tests.nodes.gateway.serving import served
 from zactor import Actor, Table
 from zactor.stateful.checks.stored_state import why_renamed
@@ -148,6 +150,33 @@ def test_a_node_that_does_not_answer_is_restarted_only_with_code_that_fits(tmp_p
         file.write_text(f"{COUNTERS}# repaired\n")
         running.place.run(f"zactor restart {node}")
         assert running.zactor(f"ask {address} Add --timeout 60s") == "2"
+
+
+@pytest.mark.extra
+@pytest.mark.skipif(missing() != "", reason=missing())
+@pytest.mark.parametrize(("node", "address"), [("one", "one"), ("many", "many:a")])
+def test_a_node_whose_state_cannot_be_read_gets_no_new_code(tmp_path, node, address):
+    topology = """name: counted
+hosts: {a: {address: 10.0.0.1}, b: {address: 10.0.0.2}}
+nodes:
+  one: {kind: ./counters.py:Counter, host: b}
+  many: {kind: ./counters.py:Counters, shards: 1, host: b}
+"""
+    with lab(tmp_path, "a", "b") as hosts:
+        file = hosts.home("a") / "counters.py"
+        file.write_text(COUNTERS)
+        file.with_name("topology.yaml").write_text(topology)
+        hosts.zactor("a", "up", "-d")
+        hosts.zactor("a", "ask", address, "Add", "--timeout", "60s")
+        hosts.power_off("b")
+
+        file.write_text(COUNTERS.replace("total", "hits"))
+        done = hosts.zactor("a", "restart", node, check=False)
+        assert (done.returncode, f"the code of {node} cannot be checked" in done.stderr) == (1, True), done
+
+        hosts.power_on("b")
+        until(lambda: '"away"' not in hosts.zactor("a", "ps", "--json", check=False).stdout)
+        assert hosts.zactor("a", "ask", address, "Add", "--timeout", "60s").stdout == "2\n"
 
 
 @pytest.mark.extra
