@@ -58,7 +58,7 @@ def list_(
     timeout_s = seconds(timeout)
 
     async def work(client: TopologyClient) -> int:
-        _check_held(client._home)
+        _check_held(client.home)
         rows: list[DueWork] = []
         counts: Counter[str] = Counter()
         code = OK
