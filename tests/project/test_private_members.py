@@ -14,8 +14,8 @@ pytestmark = [pytest.mark.costly, pytest.mark.platform]
 
 HERE = Path(__file__).parent
 
-FILES_MAX = 199
-USES_MAX = 606
+FILES_MAX = 198
+USES_MAX = 605
 """Lower these when you have removed some uses, and never raise them."""
 
 

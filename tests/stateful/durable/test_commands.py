@@ -102,6 +102,9 @@ class StagedClient:
     async def reach(self, _names):
         pass
 
+    def answer_s(self, near_s):
+        return near_s
+
     def _key_batches(self, node, prefix, after, _timeout_s):
         return key_batches(self.ask, node, prefix, after)
 
