@@ -228,7 +228,7 @@ _numbers = count()
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("faultless")
-    (folder / "resting.py").write_text(SOURCE + DURABLE * HAS_PLATFORM)
+    (folder / "resting.py").write_text(SOURCE + DURABLE if HAS_PLATFORM else SOURCE)
     return folder
 
 

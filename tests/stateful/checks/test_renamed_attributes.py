@@ -154,8 +154,9 @@ def test_a_node_that_does_not_answer_is_restarted_only_with_code_that_fits(tmp_p
 
 @pytest.mark.extra
 @pytest.mark.skipif(missing() != "", reason=missing())
+@pytest.mark.parametrize("command", ["restart", "start"])
 @pytest.mark.parametrize(("node", "address"), [("one", "one"), ("many", "many:a")])
-def test_a_node_whose_state_cannot_be_read_gets_no_new_code(tmp_path, node, address):
+def test_a_node_whose_state_cannot_be_read_gets_no_new_code(tmp_path, node, address, command):
     topology = """name: counted
 hosts: {a: {address: 10.0.0.1}, b: {address: 10.0.0.2}}
 nodes:
@@ -168,12 +169,16 @@ nodes:
         file.with_name("topology.yaml").write_text(topology)
         hosts.zactor("a", "up", "-d")
         hosts.zactor("a", "ask", address, "Add", "--timeout", "60s")
+        if command == "start":
+            hosts.zactor("a", "stop", node)
         hosts.power_off("b")
 
         file.write_text(COUNTERS.replace("total", "hits"))
-        done = hosts.zactor("a", "restart", node, check=False)
+        done = hosts.zactor("a", command, node, check=False)
         assert (done.returncode, f"the code of {node} cannot be checked" in done.stderr) == (1, True), done
 
+        if command == "start":
+            return
         hosts.power_on("b")
         until(lambda: '"away"' not in hosts.zactor("a", "ps", "--json", check=False).stdout)
         assert hosts.zactor("a", "ask", address, "Add", "--timeout", "60s").stdout == "2\n"

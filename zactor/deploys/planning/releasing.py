@@ -67,7 +67,7 @@ class ReleaseCommand:
     ) -> Iterator[RequestOutcome]:
         """Keep a release, and note how the block ends. The block adds its failures to the outcome that it gets.
 
-        `is_whole` says that all nodes get the release's code. `lacks_host` says that a host which is away does not.
+        `is_whole` says that all nodes get the release's code. With `lacks_host`, an absent host keeps its old code.
         """
         outcome = RequestOutcome()
         if not self.has_releases:

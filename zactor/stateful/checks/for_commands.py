@@ -79,7 +79,9 @@ class _ChecksOfState:
         return try_save(state, saved, topology)
 
     def tried_at_a_start(self, home: Home, topology: Topology, names: list[str]) -> list[str]:
-        return list(copies_to_try(home, topology, [each for each in topology.instances if each.name in names]))
+        unread: list[str] = []
+        copies = copies_to_try(home, topology, [each for each in topology.instances if each.name in names], unread)
+        return names if unread else list(copies)  # the trial refuses new code for a state that is out of reach
 
     def try_exported_runs(
         self, topology: Topology, nodes: Collection[str], export: Callable[[], bytes], source: str
