@@ -33,7 +33,6 @@ from zactor.errors import (
     Corrupt,
     Failure,
     Overloaded,
-    Refused,
     TooLarge,
     is_unsendable_text,
 )
@@ -542,7 +541,9 @@ class SessionClient:
                     if budget is None:
                         self._route.note_vain_wait(began_ns, self._door.now_ns())
                     budget = yield from submit.retry(attempt, error, self._leader_search, budget).__await__()
-                except (TooLarge, Refused) as error:
+                    if submit.is_given_up:
+                        change.cancel()  # no attempt has arrived, so the change may go into a new submit
+                except Failure as error:
                     submit.check_not_made(error)
                     raise
                 submit = None
@@ -656,6 +657,11 @@ class _Submit:
         self._attempts = 0
         self.attempt = _Attempt(self, route.first_attempt_s)
 
+    @property
+    def is_given_up(self) -> bool:
+        """Whether the submit is never sent again. Its number has left the window then."""
+        return self._sequence not in self.session.unanswered
+
     def takes(self, size: int) -> bool:
         """Return whether another change of `size` bytes can join this submit."""
         return not self.is_closed and len(self._bodies) < CHANGES_MAX and self._size + size <= GATHERED_SIZE
@@ -687,6 +693,9 @@ class _Submit:
         """Go on after a failed `attempt`. Each change calls this with its own `budget`, which is None at first.
 
         Only the first call begins the next attempt. Return the budget, or raise when it is used up.
+
+        A change that raises another failure than `OutcomeUnknown` must never be made. Each attempt carries all changes,
+        so that change gives up the whole submit.
         """
         route = self.route
         self.may_be_done = self.may_be_done or _may_be_handled(error)
@@ -694,14 +703,24 @@ class _Submit:
         budget = budget or search.new_budget()
         is_longer = not route.keeps_timeout(error)
         if not is_outdated:
-            await search.failed(attempt.target, error, budget, _unknown(error) if self.may_be_done else None)
-        if self.attempt is attempt:
+            outcome = _unknown(error) if self._may_arrive(attempt) else None
+            try:
+                await search.failed(attempt.target, error, budget, outcome)
+            except RETRIED:
+                if not self._may_arrive(attempt):  # else the caller has ended the pause
+                    self.session.settle(self._sequence)
+                raise
+        if self.attempt is attempt and not self.is_given_up:
             timeout_s = budget.timeout_on_link_s(route.attempt_s(self._attempts))
             if is_longer:
                 self._attempts += 1
             usual_s = route.attempt_s(self._attempts)
             self.attempt = _Attempt(self, budget.timeout_after_failure_s(error, timeout_s, usual_s, self._size))
         return budget
+
+    def _may_arrive(self, failed: _Attempt) -> bool:
+        """Return whether an attempt may have reached the log, or another change has begun one after `failed`."""
+        return self.may_be_done or self.attempt is not failed
 
     def check_not_made(self, error: Failure) -> None:
         """After a refused attempt: raise another failure if the changes were made all the same, or may have been."""
@@ -785,7 +804,11 @@ class _Change:
         if self._marks:
             budget = search.new_budget()
             while self._marks and (marks := self._client._marks):
-                await next(iter(marks)).wait(budget)
+                try:
+                    await next(iter(marks)).wait(budget)
+                except RETRIED:
+                    if self._marks:  # else the owner has closed the mark meanwhile, and the change may be on its way
+                        raise
 
     def own(self, answers: tuple[bytes, ...]) -> bytes:
         """Return this change's answer among those of its submit."""
