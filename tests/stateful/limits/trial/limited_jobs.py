@@ -143,6 +143,7 @@ class Site(Workload):
         self.exports: dict[str, bytes] = {}
         self.pause_stage = "resume"
         self.pause_until_ns = 0
+        self.limit_failures = 0
         while True:
             with contextlib.suppress(Failure):
                 await self._operate()
@@ -154,23 +155,31 @@ class Site(Workload):
             await self.sleep(0.18)
 
     async def _operate(self) -> None:
-        """Take the next step of a pause. A workload gets no link for built-in messages, so it names the limit."""
+        """Take the next step of a pause."""
         if self.number >= len(PAUSED_KEYS) or self.now_ns() < self.pause_until_ns:
             return
         key = PAUSED_KEYS[self.number]
         if self.pause_stage == "resume":
             paused.pop(key, None)
-            await self.ask(Ref("crm"), ResumeLimit(key=key), 0.3)
+            await self._ask_limit(ResumeLimit(key=key))
             self.pause_stage = "pause"
             self.pause_until_ns = self.now_ns() + self.rng.randrange((12 if key is None else 3) * SECOND_NS)
         elif self.pause_stage == "pause":
-            await self.ask(Ref("crm"), PauseLimit(key=key), 0.3)
+            await self._ask_limit(PauseLimit(key=key))
             self.pause_stage = "recall"
-        elif not (await self.ask(Ref("crm"), GetLimitPause(key=key), 0.3)).unrecalled:
+        elif not (await self._ask_limit(GetLimitPause(key=key))).unrecalled:
             paused[key] = self.ref.name
             self.log.info("pause_holds")
             self.pause_stage = "resume"
             self.pause_until_ns = self.now_ns() + self.rng.randrange((2 if key is None else 6) * SECOND_NS)
+
+    async def _ask_limit(self, message: Message[Any]) -> Any:
+        """Wait longer after each failure, since tiny bounds may leave the limit only a few records in a second."""
+        timeout_s = 0.3 * min(2**self.limit_failures, 8)
+        self.limit_failures += 1
+        answer = await self.ask(Ref("crm"), message, timeout_s)  # a workload gets no link for built-in messages
+        self.limit_failures = 0
+        return answer
 
     async def _visit(self, run: Ref[Any]) -> None:
         status = await self._do(run, GetStatus())
