@@ -263,3 +263,15 @@ def test_a_task_that_cannot_be_sent_again_wakes_the_loop_and_only_bad_text_is_yi
     else:
         with pytest.raises(type(error)):
             node.window.done[0].result(options)
+
+
+@pytest.mark.parametrize("denial", [ConnectionLost("away", "not sent"), Overloaded("full")], ids=repr)
+def test_a_later_attempt_does_not_deny_what_a_lost_worker_may_have_done(denial):
+    node = Node(Read(number=0), timeout_s=3)
+    lost = WorkerLost("it died")
+    node.end(0, lost)
+
+    while node.in_flight:
+        node.end(0, denial)
+
+    assert node.window.done[0].error is lost

@@ -6,7 +6,7 @@ import pytest
 
 from zactor import Actor, ActorFailed, Failure, Message, Ref, Refused, method, on
 from zactor.debug.replays.replay import Replay
-from zactor.errors import ActorStopped, AskCancelled, AskTimeout, NotBegun, TooLarge
+from zactor.errors import ActorStopped, AskCancelled, AskTimeout, ConnectionLost, NotBegun, Overloaded, TooLarge
 from zactor.kernel.asking.retries import AskRetries
 from zactor.message import MESSAGE_SIZE_MAX
 from zactor.recording.file import MemoryRecording
@@ -207,8 +207,8 @@ def test_a_later_attempt_has_the_message_as_it_was_at_the_call() -> None:
     assert virtual.result(answer) == [1]
 
 
-@pytest.mark.parametrize(("cancel_s", "error"), [(0.1, NotBegun), (0.3, AskCancelled)])
-def test_a_cancel_ends_it_between_two_attempts_and_during_a_later_one(cancel_s: float, error: type[Failure]) -> None:
+@pytest.mark.parametrize(("cancel_s", "asked"), [(0.1, 0), (0.3, 1)])
+def test_a_cancel_ends_it_between_two_attempts_and_during_a_later_one(cancel_s: float, asked: int) -> None:
     virtual = Virtual()
     kernel = virtual.add("p")
     virtual.start()
@@ -220,10 +220,10 @@ def test_a_cancel_ends_it_between_two_attempts_and_during_a_later_one(cancel_s: 
 
     outside.cancel(answer)
 
-    with pytest.raises(error):
+    with pytest.raises(AskCancelled):  # `ActorStopped` does not say that no handler had begun
         virtual.result(answer)
     virtual.run(5)
-    assert sum(event == "asked" for _, _, event, _ in virtual.logs) == (error is AskCancelled)
+    assert sum(event == "asked" for _, _, event, _ in virtual.logs) == asked
 
 
 def test_a_later_attempt_has_only_the_time_that_is_left() -> None:
@@ -238,3 +238,34 @@ def test_a_later_attempt_has_only_the_time_that_is_left() -> None:
     with pytest.raises(AskTimeout):
         virtual.result(answer)
     assert virtual.now_ns - began_ns == pytest.approx(0.6e9, rel=0.01)
+
+
+@pytest.mark.parametrize("denial", [ConnectionLost("away", "not sent"), Overloaded("full")], ids=repr)
+def test_a_later_attempt_does_not_deny_what_an_earlier_one_may_have_done(denial: Failure) -> None:
+    unsent, died = ConnectionLost("away", "not sent"), ConnectionLost("it died")
+    for first, result in ((died, died), (unsent, denial)):
+        retries = AskRetries(10**9)
+        retries.failed(first, 0)
+        retries.failed(unsent, 0)
+
+        assert retries.failed(denial, 10**9) is result
+
+
+@pytest.mark.parametrize(("asked", "error"), [(0, NotBegun), (1, AskCancelled)])
+def test_a_cancel_in_a_pause_says_whether_an_attempt_may_have_been_begun(asked: int, error: type[Failure]) -> None:
+    virtual = Virtual()
+    front = virtual.add("front")
+    virtual.add("server").life.add("store", Store)
+    virtual.start()
+    caller = virtual.outside("front")
+    answer = caller.ask(Ref("store"), Get(), 2, retry=True)
+    if asked:
+        virtual.run(0.2)
+    front.peers.lose(front.peers.link_to("store"), "it has died", final=True)
+    virtual.run(0.002)
+
+    caller.cancel(answer)
+    virtual.run(3)
+
+    assert [event for _, _, event, _ in virtual.logs].count("asked") == asked
+    assert isinstance(answer.error, error)

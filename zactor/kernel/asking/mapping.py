@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, Self, Type
 from zactor.errors import ConnectionLost, Failure, Overloaded, Unhandled, WorkerLost
 from zactor.kernel.actors.awaiting import wrong_await
 from zactor.kernel.actors.tasks import begin, resume
-from zactor.kernel.asking.retries import PAUSES_NS, is_passing
+from zactor.kernel.asking.retries import PAUSES_NS, error_of_all, is_passing
 from zactor.kernel.cell import FAILURES, Cell, Wait, without_ask
 from zactor.kernel.formats.wire import PATIENT, REPEATED
 from zactor.message import Message, Ref, detached, is_idempotent, is_stream
@@ -206,8 +206,8 @@ class TaskWindow:
         del self._in_flight[task]
         task.ask = None
         task.value = outcome.value
-        task.error = outcome.error
-        if task.error is None or not self._plan_retry(task):
+        task.error = None if outcome.error is None else error_of_all(task.error, outcome.error)
+        if outcome.error is None or not self._plan_retry(task, outcome.error):
             self._finish(task)
             if self.done:
                 self.transport.wake()
@@ -224,9 +224,8 @@ class TaskWindow:
         while self._order and self._order[0].is_done:
             self.done.append(self._order.popleft())
 
-    def _plan_retry(self, task: MapTask) -> bool:
+    def _plan_retry(self, task: MapTask, error: BaseException) -> bool:
         """Plan another attempt of a failed task. Return False if no further attempt is allowed."""
-        error = task.error
         pause_ns = PAUSES_NS.at(task.refusals + task.attempts)
         if self.transport.now_ns() + pause_ns >= task.deadline_ns:
             return False
