@@ -191,18 +191,19 @@ class RequestBacklog:
         self._end(request, DeadlineExceeded(because))
 
     def shed(self, request: Request) -> None:
-        """End a request with `Overloaded`. If a worker has failed at the request before, that error counts instead."""
+        """End a request with `Overloaded`."""
         if request.is_declined:
             because = self.declined_reason
         else:
             because = "all workers are busy, and the request has waited for long"
-        self._end(request, request.error or Overloaded(because))
+        self._end(request, Overloaded(because))
 
     def _end(self, request: Request, error: Failure) -> None:
+        """End a waiting request. If a worker has failed at it before, that error counts: the work may be done."""
         self.lost_count += 1
         request.has_ended = True
         self.remove(request)
-        self._decisions.ended.append((request, error))
+        self._decisions.ended.append((request, request.error or error))
 
     def _watch_deadline(self, request: Request) -> None:
         if 0 < request.deadline_ns < self.due_ns:

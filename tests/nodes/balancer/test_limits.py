@@ -82,7 +82,22 @@ def test_a_request_that_comes_back_from_a_worker_keeps_its_deadline(way: str) ->
         world.balancer.given_back(request, worker, world.now_ns)
     world.act(2 * TICK_MS)
 
-    assert world.ends[request.number] == ["DeadlineExceeded"]
+    assert world.ends[request.number] == ["ActorFailed" if way == "failed" else "DeadlineExceeded"]
+
+
+@pytest.mark.parametrize("deadline_ms", [100, 0], ids=["deadline", "no service"])
+def test_a_retry_that_finds_no_worker_does_not_deny_the_first_attempt(deadline_ms: int) -> None:
+    world = World(workers=1, settings=BalancerSettings(expiry_ns=1000 * MS_NS))
+    request = world.admit(deadline_ms, is_idempotent=True)
+    world.act()
+    [(_, worker)] = world.balancer.gone("w0")
+    world.fail(request, WorkerLost("it died"), worker=worker)
+    assert not request.has_ended
+
+    for _ in range(30):
+        world.act(100)
+
+    assert world.ends[request.number] == ["WorkerLost"]
 
 
 def test_the_wait_for_a_worker_counts_from_the_arrival_or_from_the_last_worker() -> None:
