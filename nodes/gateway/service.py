@@ -17,7 +17,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, TooLarge, UserError
+from zactor.errors import ActorStopped, AskTimeout, ConnectionLost, Failure, Overloaded, TooLarge, UserError
 from zactor.kernel.contracts.inputs import WrongField, accepted
 from zactor.kernel.contracts.model import AcceptFields, BodyFormat, RenderOutput, WireValue
 from zactor.message import Opaque, check_key
@@ -284,7 +284,10 @@ class GatewayService:
 
     async def _arrival(self, route: MessageRoute, sent: Awaitable[None]) -> None:
         await sent
-        await self.client.taken(self.client.book.nodes[route.node], self.timeout_s)  # `sent` does not prove the arrival
+        try:  # `sent` does not prove the arrival
+            await self.client.taken(self.client.book.nodes[route.node], self.timeout_s)
+        except (Overloaded, ConnectionLost) as error:  # these may deny the question, but not the message
+            raise ConnectionLost(f"the message was sent, but its arrival is not confirmed: {error}") from error
 
     def stream(self, route: MessageRoute, message: Opaque) -> tuple[int, Any]:
         """Begin a stream. Return the id of the message, and the reader of its items."""

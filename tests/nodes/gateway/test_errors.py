@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import msgpack
@@ -11,6 +13,7 @@ import pytest
 
 from nodes.gateway import bodies
 from nodes.gateway.errors import GatewayError, error_of
+from nodes.gateway.service import GatewayService
 from zactor.errors import ActorFailed, ActorStopped, AskTimeout, ConnectionLost, Corrupt, Overloaded
 
 
@@ -87,3 +90,17 @@ def test_a_body_may_have_its_last_byte(read: Any, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(bodies, "MESSAGE_SIZE_MAX", 4)
 
     assert [status(read, msgpack.packb(text)) for text in ("abc", "abcd")] == [200, 413]
+
+
+@pytest.mark.parametrize("denial", [Overloaded("full"), ConnectionLost("away", "not sent")], ids=repr)
+def test_a_tell_that_has_left_is_no_503_if_the_question_for_its_arrival_is_not_sent(denial):
+    async def taken(_process, _timeout_s):
+        raise denial
+
+    client = SimpleNamespace(taken=taken, book=SimpleNamespace(nodes={"counter": "server"}))
+    service = SimpleNamespace(client=client, timeout_s=5)
+
+    with pytest.raises(ConnectionLost) as failure:
+        asyncio.run(GatewayService._arrival(service, SimpleNamespace(node="counter"), asyncio.sleep(0)))
+
+    assert error_of(failure.value, {}).status == 502
