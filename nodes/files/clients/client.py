@@ -15,10 +15,10 @@ from typing import Any, Protocol, TypeAlias
 
 import msgspec
 
-from zactor.errors import Failure, Forbidden
+from zactor.errors import Failure, Forbidden, OutcomeUnknown
 from zactor.message import Ref
-from zactor.replication.clients.client import Caller, RetryBudget
-from zactor.replication.messages import Level, Unavailable
+from zactor.replication.clients.client import RETRIED, Caller, RetryBudget
+from zactor.replication.messages import Level, NoSpace, Unavailable
 
 from ..chunks import block_checksums, seal_crc, unpack_checksums
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, NotFound, ReadChecksums, ReadChunk, Replaced
@@ -605,6 +605,14 @@ class FilesClient:
         """
         await self._metadata.check_sharing()
         await self._metadata.change(TakeSnapshot(path, name), Done)
+        try:
+            return await self._completed_snapshot(name)
+        except (*RETRIED, NoSpace) as error:  # these say that nothing was changed
+            raise OutcomeUnknown(
+                f"the snapshot {name} is begun, and goes on when the log takes changes: {error}"
+            ) from error
+
+    async def _completed_snapshot(self, name: str) -> Snapshot:
         retries = RetryBudget(self._caller, pause_s_max=SNAPSHOT_POLL_S)
         last = None
         while found := (await self._metadata.latest(GetSnapshots(name), Snapshots)).items:
@@ -615,7 +623,7 @@ class FilesClient:
             if found != last:
                 last = found
                 retries.progress()
-            await retries.pause(Unavailable(f"the snapshot {name} is begun, and goes on when the log takes changes"))
+            await retries.pause(Unavailable("it makes no progress"))
         raise NotFound(f"the snapshot {name} was removed before it was complete")
 
     async def snapshots(self) -> Sequence[Snapshot]:

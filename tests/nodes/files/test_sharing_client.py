@@ -28,9 +28,10 @@ from nodes.files.messages import (
 from nodes.files.metaserver import folder_snapshots
 from nodes.files.metaserver.upgrading import ASK_SHARING
 from tests.nodes.files.mount.mounts import Mounts, SharingCluster, with_mounts
+from zactor.errors import OutcomeUnknown
 from zactor.message import Ref, encode
 from zactor.replication.clients.client import GIVE_UP_S
-from zactor.replication.messages import Query, Submit, Unavailable
+from zactor.replication.messages import Query, Submit
 
 LINES = [b"one ", b"two ", b"three ", b"four ", b"five"]
 LOG = b"".join(LINES)
@@ -231,7 +232,7 @@ async def test_a_snapshot_that_is_removed_or_makes_no_progress_is_an_error(m):
         await m.files.snapshot("/", "s")
 
     take_steps(m, lambda: setattr(m.cluster, "time_ns", m.cluster.time_ns + int(GIVE_UP_S * 0.6e9)))
-    with pytest.raises(Unavailable, match="is begun"):
+    with pytest.raises(OutcomeUnknown, match="is begun"):
         await m.files.snapshot("/", "s")
 
 
