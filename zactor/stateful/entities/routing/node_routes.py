@@ -120,6 +120,7 @@ class RoutedMessage(msgspec.Struct, eq=False):
     newest: int = 0  # the id of the last attempt
     is_over: bool = False
     run_mark: int = 0  # of the run that it waits for: see `NotYet`
+    has_arrived: bool = False  # it has left the session by `NotYet`, and may have started the run
 
 
 class NodeRoutes:
@@ -195,7 +196,7 @@ class NodeRoutes:
 
     def fail(self, routed: RoutedMessage, error: Failure) -> None:
         """Fail a message for good. If an earlier attempt may have taken effect, the error is `OutcomeUnknown`."""
-        if routed.open and routed.sort in IN_SESSION:
+        if (routed.open and routed.sort in IN_SESSION) or (routed.has_arrived and isinstance(error, NoLeader)):
             cause = error
             error = OutcomeUnknown(f"{self.name}{routed.place} may have done it or not: {error}")
             error.__cause__ = cause
@@ -726,6 +727,7 @@ class ShardRoute:
         elif is_current and not routed.is_over:
             if routed.sort in IN_SESSION:
                 self._leave_session(routed)
+                routed.has_arrived = True
             if routed.sort != WAITING:
                 self._waiting += 1
             routed.sort = WAITING
