@@ -361,7 +361,7 @@ class KvClient:
 
         Any watch that is running on this store ends with the error `Compacted`.
         """
-        await self._session.ask(Rewind(given=revision))
+        await self._session.ask(Rewind(given=revision), is_change=True)
 
     async def renew(self) -> None:
         """Keep the client's session alive while the client is idle.

@@ -57,7 +57,7 @@ class PaxosAdmin(GroupAdmin[PaxosStatus]):
 
     async def reconfigure(self, acceptors: Sequence[str]) -> tuple[str, ...]:
         """Make these nodes the acceptors. Raises `Refused`."""
-        return await self._client.ask(Reconfigure(acceptors=tuple(acceptors)), self._first, CHANGE_S)
+        return await self._change(Reconfigure(acceptors=tuple(acceptors)))
 
 
 def why_nobody_leads(

@@ -16,7 +16,7 @@ from zactor.errors import Failure, Refused, UserError
 from zactor.replication.members.identity import new_identity
 from zactor.replication.members.membership import KeptOut
 from zactor.replication.members.regrouping import SILENT_TIMEOUTS, Contact, Regrouping
-from zactor.replication.messages import Unavailable
+from zactor.replication.messages import Deposed, Unavailable
 
 from .leader import AcceptorProgress
 from .messages import NO_OP, Hello
@@ -201,7 +201,7 @@ class Reconfiguring:
     async def _until_saved(self, until_ns: int) -> None:
         """Wait until the live replicas have saved that the former acceptors are done.
 
-        A replica that restarts without that knowledge would need their promises. Raises `NotLeader`, `Unavailable`.
+        A replica that restarts without that knowledge would need their promises. Raises `Deposed`, `Unavailable`.
         """
         actor = self._actor
         regrouping = cast("PaxosRegrouping", actor.regrouping)
@@ -216,7 +216,8 @@ class Reconfiguring:
                     "acceptors running until the change is stored there"
                 )
             await actor.sleep(LOOK_S)
-        raise actor.not_leader()  # the client asks the next leader, which knows the progress of the replicas
+        error = actor.not_leader()  # the client asks the next leader, which knows the progress of the replicas
+        raise Deposed(str(error), error.detail)
 
     def _are_there(self, quorums: Quorums) -> bool:
         """Return whether a leader has the promises of the new acceptors, so that the former acceptors can stop."""

@@ -59,7 +59,7 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
 
     async def add(self, node: str) -> Members:
         """Add a node, first as a learner. Raises `Refused`, also while another change is in progress."""
-        return await self._client.ask(AddPeer(node=node), self._first, CHANGE_S)
+        return await self._change(AddPeer(node=node))
 
     async def add_in_turn(self, node: str) -> Members:
         """Add a node, as soon as no other change is in progress. Raises `Refused`."""
@@ -77,7 +77,7 @@ class RaftAdmin(GroupAdmin[RaftStatus]):
 
     async def remove(self, node: str) -> Members:
         """Remove a node, as soon as no other change is in progress. Raises `Refused`."""
-        return await self._in_turn(lambda: self._client.ask(RemovePeer(node=node), self._first, CHANGE_S))
+        return await self._in_turn(lambda: self._change(RemovePeer(node=node)))
 
 
 def why_nobody_leads(found: Sequence[tuple[str, RaftStatus | Failure]]) -> str:

@@ -21,7 +21,7 @@ from zactor.message import Message
 from zactor.replication.members.bootstrap import LOOK_S, Founding
 from zactor.replication.members.identity import AcknowledgedEntries, Heard, PeerMemory, SavedEnd, genesis
 from zactor.replication.members.membership import KeptOut, MembershipPlan
-from zactor.replication.messages import NotLeader, Survived
+from zactor.replication.messages import Deposed, NotLeader, Survived
 
 from .actions import become_only_voter
 from .core import HardState, Raft
@@ -280,8 +280,8 @@ class Joining(Founding["RaftPeer", RaftDiskState]):
             return
 
     def give_up(self, error: Failure) -> None:
-        """Fail all requests, since this peer no longer leads."""
+        """Fail all requests, since this peer no longer leads. Their changes are in its log."""
         waiting = self._waiting
         self._waiting = []
         for _, later in waiting:
-            later.fail(error)
+            later.fail(Deposed(str(error), error.detail))

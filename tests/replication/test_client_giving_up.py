@@ -6,6 +6,9 @@ from __future__ import annotations
 
 import pytest
 
+from nodes.kv.client import KvClient
+from nodes.paxos.admin import PaxosAdmin
+from nodes.raft.admin import RaftAdmin
 from tests.replication.lone_client import (
     GIVE_UP_S,
     NOBODY,
@@ -15,8 +18,9 @@ from tests.replication.lone_client import (
     new,  # noqa: F401 - a fixture
 )
 from zactor.errors import AskTimeout, OutcomeUnknown, Unhandled
+from zactor.message import Ref
 from zactor.replication.clients.client import PAUSE_S, Mark
-from zactor.replication.messages import Submit, Unavailable
+from zactor.replication.messages import Deposed, NoSpace, Submit, Unavailable
 
 
 def let_a_leader_come(caller):
@@ -88,3 +92,29 @@ def test_no_kind_of_failure_hides_that_an_earlier_attempt_may_have_arrived(calle
 
     with pytest.raises(OutcomeUnknown, match="no replica"):
         caller.finish(client.submit(b"x"))
+
+
+PEERS = [Ref(name) for name in "abc"]
+WITHOUT_SESSION = {
+    "rewind": lambda caller: KvClient(caller, PEERS, 10).rewind(5),
+    "add": lambda caller: RaftAdmin(caller, PEERS).add("d"),
+    "remove": lambda caller: RaftAdmin(caller, PEERS).remove("c"),
+    "reconfigure": lambda caller: PaxosAdmin(caller, PEERS).reconfigure(["a", "b"]),
+}
+
+
+@pytest.mark.parametrize("change", WITHOUT_SESSION)
+@pytest.mark.parametrize(
+    ("first", "later", "raised"),
+    [
+        (NOBODY, NOBODY, Unavailable),
+        (NOBODY, NoSpace("full"), NoSpace),
+        (AskTimeout("no answer"), NOBODY, OutcomeUnknown),
+        (Deposed("it led", ""), NoSpace("full"), OutcomeUnknown),
+    ],
+)
+def test_a_change_without_a_session_is_in_doubt_once_an_attempt_may_have_arrived(caller, change, first, later, raised):
+    caller.rule = lambda _ask: first if len(caller.asked) == 1 else later
+
+    with pytest.raises(raised):
+        caller.finish(WITHOUT_SESSION[change](caller))

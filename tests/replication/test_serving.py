@@ -292,3 +292,19 @@ def test_a_snapshot_holds_all_back_but_the_heartbeats_of_a_usual_disk(is_slow, i
     steps = Steps(is_serving=True, is_held=True, is_slow=is_slow, is_reading=is_reading).carried_out()
 
     assert steps == (["send_to", "arm"] if is_heard else [])
+
+
+@pytest.mark.parametrize("cause", ["deposed", "no space"])
+def test_a_rewind_whose_jump_is_in_the_log_is_not_refused_for_sure(cause):
+    leader = Leader()
+    leader.service.rewind(1 << 52, leader.later())
+    leader.turn()
+
+    if cause == "deposed":
+        leader.service.end()
+    else:
+        leader.turn(no_space=NoSpace("full"))
+    leader.commit()
+
+    assert leader.service.applied > 1 << 52
+    assert leader.answers == [Deposed]

@@ -14,7 +14,7 @@ from tests.nodes.paxos.test_regrouping import choose, welcome
 from zactor.errors import Refused
 from zactor.replication.log.saving import Full
 from zactor.replication.members.identity import PeerIdentity, new_identity
-from zactor.replication.messages import NotLeader, Unavailable
+from zactor.replication.messages import Deposed, NotLeader, Unavailable
 from zactor.testing.stage import Stage
 
 pytestmark = pytest.mark.costly
@@ -116,7 +116,7 @@ def test_a_leader_that_is_deposed_while_it_waits_for_the_replicas_sends_the_oper
 
     virtual.tell(MEMBER, DEPOSED)
 
-    with pytest.raises(NotLeader):
+    with pytest.raises(Deposed):
         answer.result()
 
 

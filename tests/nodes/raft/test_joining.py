@@ -25,7 +25,7 @@ from zactor.replication.log.saving import Full
 from zactor.replication.members.identity import PeerMemory, new_identity
 from zactor.replication.members.identity_file import write_down
 from zactor.replication.members.resizing import LetGo, ResizeVerdict, Welcome
-from zactor.replication.messages import NotLeader
+from zactor.replication.messages import Deposed, NotLeader
 
 A, B, C, D, E = NODES
 WITH_LEARNER = Members((A, B, C), (D,))
@@ -96,8 +96,9 @@ def test_while_a_change_is_open_others_are_refused_and_a_deposed_leader_fails_it
 
     group.says(1, Heartbeat(term=2, commit_index=0, round=1))
     for answer in (adding, again, *map(group.begin, (AddPeer(node=D), RemovePeer(node=D), Join(identity=D)))):
-        with pytest.raises(NotLeader, match=f"{B} does"):
+        with pytest.raises(NotLeader, match=f"{B} does") as refusal:
             answer.result()
+        assert isinstance(refusal.value, Deposed) == (answer is adding or answer is again), "these are in the log"
 
 
 def test_a_voter_is_not_removed_or_replaced_while_the_rest_has_no_live_majority(virtual):

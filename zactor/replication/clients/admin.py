@@ -46,6 +46,7 @@ class MemberStatus(Protocol):
     def trouble(self) -> str: ...
 
 
+A = TypeVar("A")
 S = TypeVar("S", bound=MemberStatus)
 
 
@@ -93,6 +94,10 @@ class GroupAdmin(Generic[S]):
             name for name, peer in await self.status() if not isinstance(peer, Failure) and peer.role == "leader"
         ]
         self._first = self.member(leaders[0]) if leaders else None
+
+    async def _change(self, request: Message[A]) -> A:
+        """Ask the leader for a change of the members. Raises `Refused`, `OutcomeUnknown`."""
+        return await self._client.ask(request, self._first, CHANGE_S, is_change=True)
 
     async def check_answers(self, peer: Ref[Any]) -> None:
         """Raise `Unavailable` if a peer is stopped, hangs or is cut off. Call this before a request that takes long."""

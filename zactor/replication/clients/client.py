@@ -199,12 +199,15 @@ class _LeaderSearch(NamedTuple):
         attempt_s: float,
         first: Awaitable[A] | None,
         budget: RetryBudget | None,
+        *,
+        is_change: bool,
     ) -> A:
         """Do what `SessionClient.ask` describes."""
         route = self.route
         budget = budget or self.new_budget()
         number = 0
         has_failed = False
+        may_be_done = False
         timeout_s = attempt_s or route.first_attempt_s
         while True:
             target = target or route.current
@@ -216,10 +219,15 @@ class _LeaderSearch(NamedTuple):
                 has_failed = True
                 if not route.keeps_timeout(error):
                     number += 1
-                await self.failed(target, error, budget)
+                may_be_done = may_be_done or (is_change and _may_be_handled(error))
+                await self.failed(target, error, budget, _unknown(error) if may_be_done else None)
                 next_s = budget.timeout_after_failure_s(error, timeout_s, route.attempt_s(number))
                 timeout_s = attempt_s or next_s
                 target = None
+            except NoSpace as error:
+                if may_be_done:
+                    raise _unknown(error) from error
+                raise
             else:
                 if has_failed:
                     route.note_recovery()
@@ -445,6 +453,8 @@ class SessionClient:
         attempt_s: float = 0.0,
         first: Awaitable[A] | None = None,
         budget: RetryBudget | None = None,
+        *,
+        is_change: bool = False,
     ) -> A:
         """Send `message` to the leader, and retry until an answer comes. Use this only for idempotent requests.
 
@@ -455,8 +465,10 @@ class SessionClient:
         - `first` lets you make the first attempt yourself, as in `first=self.ask(target, message)`. The client awaits
           that attempt, and retries if it fails.
         - `budget` is a `RetryBudget`, which limits the time for retries. By default, the client makes a new one.
+        - `is_change` says that the request changes something. If the client gives up after an attempt that may have
+          arrived, it then raises `OutcomeUnknown`.
         """
-        return await self._leader_search.ask(message, target, attempt_s, first, budget)
+        return await self._leader_search.ask(message, target, attempt_s, first, budget, is_change=is_change)
 
     async def open(self) -> None:
         """Open the session now, rather than with the first change."""

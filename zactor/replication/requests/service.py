@@ -91,6 +91,7 @@ class Service:
         self.is_before_jump = False
         """The state still lacks the jump with which the lineage begins."""
         self._rewinds: list[AnswerReceiver] = []  # these wait for the jump
+        self._ordered_rewinds = 0  # so many of the first of them have their jump in the log
         # Other machines may take each empty entry for "due", so only one that asks for early entries gets them.
         self._stamps_time = getattr_static(machine, "takes_early_entries", False) is True
         self._is_stamping = False  # an empty change with the time is on its way
@@ -262,7 +263,8 @@ class Service:
             record = encode_skip(self.floor - self.applied - 1, owed_floor)
         else:
             record = encode_skip(SKIPPED, owed_floor)
-        self._order(order, [PendingChange(record, CallbackAnswer(_nothing))])
+        if self._order(order, [PendingChange(record, CallbackAnswer(_nothing))]):
+            self._ordered_rewinds = len(self._rewinds)
 
     def rewind(self, given: int, answer: AnswerReceiver) -> None:
         """Raise the floor above `given` and above the time of day. `answer` is told when the jump is committed."""
@@ -343,6 +345,7 @@ class Service:
         self.applied_index = index
         while self._rewinds and self.applied >= self.floor:
             self._rewinds.pop().reply(None)
+            self._ordered_rewinds = 0
         events = self._guard.events()
         if events and isinstance(self.machine, Adapter):  # its only event is a new version
             self._actor.log.info("machine_version", version=events[-1], index=index)
@@ -374,8 +377,10 @@ class Service:
 
     def _refuse_all(self, error: Failure) -> None:
         """Refuse all waiting changes: none of them enters the log."""
+        in_doubt = Deposed(f"the jump is in the log, and may yet be committed: {error}", error.detail)
         while self._rewinds:
-            self._rewinds.pop().fail(error)
+            self._rewinds.pop().fail(in_doubt if len(self._rewinds) < self._ordered_rewinds else error)
+        self._ordered_rewinds = 0
         self.floor = self._lineage_floor
         while self.replica.waiting:
             self.replica.refuse(self.replica.take(), error)
