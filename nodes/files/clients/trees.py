@@ -541,7 +541,11 @@ def was_written(source: IO[bytes] | io.RawIOBase, before: os.stat_result) -> boo
 
 async def check_unmixed(files: FilesClient, local: Path, path: str) -> None:
     """Raise OSError unless the local file still begins with the content stored at `path`. A log that grew passes."""
-    stat, spans = await _stored_checksums(files, path)
+    try:
+        stat, spans = await _stored_checksums(files, path)
+    except Failure as error:  # its class may say that nothing was changed
+        text = f"{path} is stored, but may mix old and new parts: the local file has changed, and the check has failed"
+        raise OSError(errno.EIO, f"{text}: {error}", os.fspath(local)) from error
     if await asyncio.to_thread(_matching_size, local, spans) != stat.size:
         text = (
             f"the local file has changed while it was read, so {path} may mix old and new parts; upload the file again"
