@@ -141,6 +141,10 @@ REPLICATION = (
     SeededTests(
         "replication/peers", ["replication/test_peers.py::test_whatever_goes_wrong_what_was_answered_is_there_once"]
     ),
+    SeededTests(
+        "replication/clients",
+        ["replication/test_client_at_random.py::test_each_change_has_the_outcome_that_the_client_reports"],
+    ),
     Exploration("replication/explorer", "tests.replication.explorer", membership.MUTANTS),
 )
 
