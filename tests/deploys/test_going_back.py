@@ -21,7 +21,15 @@ from zactor.deploys.releases.gathering import PresentCode
 from zactor.deploys.releases.kept_topology import changed_secrets, with_secrets, without_secrets
 from zactor.deploys.releases.store import DONE, FAILED, ReleaseStore, release_before
 from zactor.errors import Refused, UserError
-from zactor.launchers.state.memory import NO_CONSENT, Consent, Record, StateMemory, StatePlace, write_memory
+from zactor.launchers.state.memory import (
+    NO_CONSENT,
+    Consent,
+    Record,
+    StateMemory,
+    StatePlace,
+    read_memory,
+    write_memory,
+)
 from zactor.live.home.folders import Home
 from zactor.topology.model import Env, Topology, with_code
 
@@ -145,6 +153,18 @@ def test_a_renamed_durable_actor_is_tried_on_the_state_that_it_takes_over(histor
     wanted, checked = as_stored(history.home, WantedRelease(of("b<a c", durable=1)), ["b", "c"], Consent(discard))
 
     assert checked == {each.instances[0].name for each in wanted.topology.processes} == names
+
+
+@pytest.mark.parametrize(("discard", "name"), [((), "a"), (("a",), "a/0"), (("unknown", "a/0"), "a")])
+def test_a_renamed_actor_is_tried_on_its_last_state_and_not_on_one_that_it_left_behind(history, discard, name) -> None:
+    history.has_states("a a/0")
+    memory = read_memory(history.home)
+    memory.records["a/0"] = replace(memory.records["a/0"], is_active=False)
+    write_memory(history.home, memory)
+
+    _, checked = as_stored(history.home, WantedRelease(of("b<a", durable=1)), ["b"], Consent(discard))
+
+    assert checked == {name}
 
 
 def test_the_commands_in_the_refusal_of_a_return_go_back(history: History) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection
-from fnmatch import fnmatchcase
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -15,6 +15,7 @@ from zactor.deploys.releases.store import DONE, ReleaseStore
 from zactor.deploys.rollout.changes import is_named
 from zactor.errors import Refused, UserError
 from zactor.launchers.state.memory import Consent, StateMemory, read_memory
+from zactor.launchers.state.plan import named, superseded
 from zactor.live.home.folders import Home, command_name
 from zactor.topology.model import node_name
 from zactor.topology.resizes import placed, predecessors
@@ -97,10 +98,14 @@ def as_stored(
     topology = wanted.topology
     there = placed(topology)
     pairs = [(old, new) for old, new in predecessors(topology) if old not in there and there[new].instance.durable]
-    records = (read_memory(home) or StateMemory()).records if pairs else {}
-    discard = consent.discard
-    kept = {name for name in records if not any(word == node_name(name) or fnmatchcase(name, word) for word in discard)}
-    former = {new: old for old, new in reversed(pairs) if old in kept and new not in kept}
+    memory = (read_memory(home) if pairs else None) or StateMemory()
+    discarded = []
+    for word in consent.discard:
+        with suppress(UserError):  # the word means a node without a state
+            discarded += named([word], memory, ())
+    kept = {name: record for name, record in memory.records.items() if name not in discarded}
+    offered = kept.keys() - superseded(kept)
+    former = {new: old for old, new in reversed(pairs) if old in offered and new not in kept}
     if not former:
         return wanted, set(names)
     renamed = topology.with_instances(lambda each: replace(each, name=former.get(each.name, each.name)))

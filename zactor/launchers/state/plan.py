@@ -121,8 +121,9 @@ class _Planner:
         for name in self._discard:  # first: a discarded state leaves `_records`, and so hinders no later step
             self._plan_discard(name)
         self._check_sorts()
+        stale = superseded(self._records)
         for old, new in predecessors(self._wanted):
-            if old in self._records and old not in self._placed and old not in self._wish.going:
+            if old in self._records and not (old in self._placed or old in self._wish.going or old in stale):
                 self._plan_rename(old, new)
         for name, record in self._records.items():
             if record.becomes and record.becomes != (self._plan.renames | self._plan.imports).get(self._old(name)):
@@ -189,9 +190,10 @@ class _Planner:
             if not (is_said or record.is_active) or self._is_empty(old):
                 return
             if not self._is_empty(new):
-                own = f"'{node.name}/*'" if node.sharding else new
+                own = self._former.get(new) or (f"'{node.name}/*'" if node.sharding else new)
                 hint = f"discard one of the two: {up} --discard-state {own}, or {up} --discard-state {old}"
-                self._problems.append(f"{new} would take over the state of {old}, but has a state of its own; {hint}")
+                other = f"and also that of {own}" if new in self._former else "but has a state of its own"
+                self._problems.append(f"{new} would take over the state of {old}, {other}; {hint}")
                 return
         is_wanted = is_said or node.inherits or node.replicas is None or not self._adopt.isdisjoint((old, new))
         if is_import(stored_kind(record), node):
@@ -425,6 +427,13 @@ class _Planner:
             free = [name for name in whole if is_free_to_rename(self._records[name], self._wanted)]
             was = f"; `was: {node_name(free[0])}` gives it to another node" if free else ""
             self._plan.notes.append(f"{listing(kept)}: not in the file, and the state is kept{was}")
+
+
+def superseded(records: Mapping[str, Record]) -> set[str]:
+    """Return the states `NODE` and `NODE/0` that a node left behind, and beside which it has run with the other one."""
+    last = {node_name(name) for name, each in records.items() if each.is_active and name.partition("/")[2] in ("", "0")}
+    twins = (name for node in last for name in (node, f"{node}/0"))
+    return {name for name in twins if name in records and not records[name].is_active}
 
 
 def _may_succeed(node: NodeSpec, record: Record) -> bool:
