@@ -16,6 +16,7 @@ from zactor import (
     Attempt,
     CancelRun,
     Failure,
+    GetResult,
     GetStatus,
     Keyed,
     Limit,
@@ -44,6 +45,8 @@ INTERVAL_EACH_NS = SECOND_NS // 2
 
 TOLERANCE_NS = INTERVAL_NS // 4
 """How late a start may be. The error in the holder's estimate of the limit's clock adds to this."""
+
+REST_S = 0.18
 
 PAUSED_KEYS = (None, "a")
 """The limit key that each of the first clients pauses. None is the whole limit."""
@@ -134,7 +137,7 @@ class Mailer(Actor, durable=True):
 class Site(Workload):
     """Keeps a backlog of jobs on a few shared keys, and disturbs these jobs."""
 
-    jobs: Keyed[Job | GetStatus]
+    jobs: Keyed[Job | GetStatus | GetResult]
     mailer: Ref[Job | CountMails]
     last_client = "./limited_jobs.py:LastLook"
 
@@ -152,7 +155,14 @@ class Site(Workload):
                     await self._visit(self.jobs[str(self.rng.randrange(RUN_KEYS))])
                 elif await self._do(self.mailer, CountMails()) < MAILS_MAX:
                     await self._do(self.mailer, self._job())
-            await self.sleep(0.18)
+            await self._rest()
+
+    async def _rest(self) -> None:
+        """Wait for the result of a run meanwhile. The other asks are so short that all faults may miss them."""
+        rest = self.sleep(REST_S)
+        with contextlib.suppress(Failure):
+            await self._do(self.jobs[str(self.rng.randrange(RUN_KEYS))], GetResult(), REST_S)
+        await rest
 
     async def _operate(self) -> None:
         """Take the next step of a pause."""
@@ -223,10 +233,11 @@ class Site(Workload):
             timeout_s=rng.choice((60.0,) * 9 + (1.0,)),
         )
 
-    async def _do(self, target: Ref[Any], message: Message[Any]) -> Any:
-        operation = self.invoke("read" if isinstance(message, GetStatus | CountMails) else "write", key=target.name)
+    async def _do(self, target: Ref[Any], message: Message[Any], timeout_s: float = 0.3) -> Any:
+        is_read = isinstance(message, GetStatus | GetResult | CountMails)
+        operation = self.invoke("read" if is_read else "write", key=target.name)
         try:
-            answer = await self.ask(target, message, 0.3)
+            answer = await self.ask(target, message, timeout_s)
         except NoSuchEntity:
             answer = None
         except Failure as failure:

@@ -16,8 +16,9 @@ sim:
   for: 20s
   heal: 90s
   damage: 0
-  # Some attempts fail on purpose, or take too long. The invariants read `paused` and the shards, and no entity.
-  allow: [ConnectionError, TimeoutError, paused, AttemptsKeepTheLimit, NoPermitIsLost, all_jobs_have_ended]
+  # Some attempts fail on purpose, or take too long, and most runs outlast a `GetResult`.
+  # The invariants read `paused` and the shards, and no entity.
+  allow: [ConnectionError, TimeoutError, GetResult, paused, AttemptsKeepTheLimit, NoPermitIsLost, all_jobs_have_ended]
   without: [double, reorder]
   sometimes:
     [pause_holds, permits_freed, run_parked, run_retried, state_restored, waiter_cancelled, waiter_erased, waiter_restored]
