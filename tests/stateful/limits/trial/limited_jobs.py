@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -144,9 +145,9 @@ class Site(Workload):
     async def run(self) -> None:
         """Look at a run or at the mailer, and act on what is there."""
         self.exports: dict[str, bytes] = {}
+        self.failures: Counter[type] = Counter()
         self.pause_stage = "resume"
         self.pause_until_ns = 0
-        self.limit_failures = 0
         while True:
             with contextlib.suppress(Failure):
                 await self._operate()
@@ -161,34 +162,35 @@ class Site(Workload):
         """Wait for the result of a run meanwhile. The other asks are so short that all faults may miss them."""
         rest = self.sleep(REST_S)
         with contextlib.suppress(Failure):
-            await self._do(self.jobs[str(self.rng.randrange(RUN_KEYS))], GetResult(), REST_S)
+            await self._do(self.jobs[str(self.rng.randrange(RUN_KEYS))], GetResult())
         await rest
 
     async def _operate(self) -> None:
-        """Take the next step of a pause."""
+        """Take the next step of a pause. A workload gets no link for built-in messages, so it names the limit."""
         if self.number >= len(PAUSED_KEYS) or self.now_ns() < self.pause_until_ns:
             return
         key = PAUSED_KEYS[self.number]
         if self.pause_stage == "resume":
             paused.pop(key, None)
-            await self._ask_limit(ResumeLimit(key=key))
+            await self._ask(Ref("crm"), ResumeLimit(key=key))
             self.pause_stage = "pause"
             self.pause_until_ns = self.now_ns() + self.rng.randrange((12 if key is None else 3) * SECOND_NS)
         elif self.pause_stage == "pause":
-            await self._ask_limit(PauseLimit(key=key))
+            await self._ask(Ref("crm"), PauseLimit(key=key))
             self.pause_stage = "recall"
-        elif not (await self._ask_limit(GetLimitPause(key=key))).unrecalled:
+        elif not (await self._ask(Ref("crm"), GetLimitPause(key=key))).unrecalled:
             paused[key] = self.ref.name
             self.log.info("pause_holds")
             self.pause_stage = "resume"
             self.pause_until_ns = self.now_ns() + self.rng.randrange((2 if key is None else 6) * SECOND_NS)
 
-    async def _ask_limit(self, message: Message[Any]) -> Any:
-        """Wait longer after each failure, since tiny bounds may leave the limit only a few records in a second."""
-        timeout_s = 0.3 * min(2**self.limit_failures, 8)
-        self.limit_failures += 1
-        answer = await self.ask(Ref("crm"), message, timeout_s)  # a workload gets no link for built-in messages
-        self.limit_failures = 0
+    async def _ask(self, target: Ref[Any], message: Message[Any]) -> Any:
+        """Wait longer after each failure of such a message: tiny bounds may leave a shard a few records in a second."""
+        kind = type(message)
+        timeout_s = 0.3 * 2 ** min(self.failures[kind], 3)
+        self.failures[kind] += 1
+        answer = await self.ask(target, message, REST_S if kind is GetResult else timeout_s)
+        del self.failures[kind]
         return answer
 
     async def _visit(self, run: Ref[Any]) -> None:
@@ -233,11 +235,11 @@ class Site(Workload):
             timeout_s=rng.choice((60.0,) * 9 + (1.0,)),
         )
 
-    async def _do(self, target: Ref[Any], message: Message[Any], timeout_s: float = 0.3) -> Any:
+    async def _do(self, target: Ref[Any], message: Message[Any]) -> Any:
         is_read = isinstance(message, GetStatus | GetResult | CountMails)
         operation = self.invoke("read" if is_read else "write", key=target.name)
         try:
-            answer = await self.ask(target, message, timeout_s)
+            answer = await self._ask(target, message)
         except NoSuchEntity:
             answer = None
         except Failure as failure:
@@ -381,6 +383,7 @@ class LastLook(Site):
     async def run(self) -> None:
         """End the pauses, and ask each run until it no longer runs."""
         paused.clear()
+        self.failures = Counter()
         limit_keys = list(PAUSED_KEYS)
         while limit_keys:
             with contextlib.suppress(Failure):
