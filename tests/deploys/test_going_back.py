@@ -215,6 +215,12 @@ def test_a_release_names_the_variables_that_no_return_puts_back(before, after, n
     assert changed_secrets(old, new) == names.split()
 
 
+def test_a_release_names_a_variable_that_changes_while_its_node_goes() -> None:
+    old = with_env(of("a"), FILE, A="1")
+
+    assert [changed_secrets(old, with_env(of("b"), FILE, A=value)) for value in "12"] == [[], ["env.A"]]
+
+
 def secret(words: str, value: str) -> Topology:
     return of(words, settings={"key": value}, secrets=("key",), written_secrets=(("key",),))
 

@@ -70,6 +70,10 @@ def changed_secrets(before: Topology | None, after: Topology) -> list[str]:
             with contextlib.suppress(LookupError, TypeError):
                 if _value_at(earlier.instance.settings, steps) != _value_at(instance.settings, steps):
                     found.add(".".join(map(str, (earlier.instance.node, *steps))))
+    for name in old.keys() - placed(after).keys() - set(former.values()):  # a return gives these the present values
+        process = old[name].process
+        if (alike := next((each for each in after.processes if each.env == process.env), None)) is not None:
+            found.update(f"env.{each}" for each in _changed_variables(process, alike))
     return sorted(found)
 
 
