@@ -29,6 +29,7 @@ from zactor import (
     on,
     start_of,
 )
+from zactor.backoff import Backoff
 from zactor.stateful.durable.export import pieces_of
 from zactor.stateful.durable.messages import GetCopy
 from zactor.stateful.limits.holder import SAMPLES_ENOUGH, PermitHolder
@@ -48,6 +49,9 @@ TOLERANCE_NS = INTERVAL_NS // 4
 """How late a start may be. The error in the holder's estimate of the limit's clock adds to this."""
 
 REST_S = 0.18
+
+TIMEOUTS_S = Backoff(0.3, 2.4)
+"""The timeouts of asks that fail in a row. With tiny bounds, a shard may commit only a few records in a second."""
 
 PAUSED_KEYS = (None, "a")
 """The limit key that each of the first clients pauses. None is the whole limit."""
@@ -185,11 +189,11 @@ class Site(Workload):
             self.pause_until_ns = self.now_ns() + self.rng.randrange((2 if key is None else 6) * SECOND_NS)
 
     async def _ask(self, target: Ref[Any], message: Message[Any]) -> Any:
-        """Wait longer after each failure of such a message: tiny bounds may leave a shard a few records in a second."""
+        """Ask with a timeout that grows while messages of this class fail. A `GetResult` only fills a rest."""
         kind = type(message)
-        timeout_s = 0.3 * 2 ** min(self.failures[kind], 3)
+        timeout_s = REST_S if kind is GetResult else TIMEOUTS_S.at(self.failures[kind])
         self.failures[kind] += 1
-        answer = await self.ask(target, message, REST_S if kind is GetResult else timeout_s)
+        answer = await self.ask(target, message, timeout_s)
         del self.failures[kind]
         return answer
 
