@@ -58,9 +58,10 @@ def changed_secrets(before: Topology | None, after: Topology) -> list[str]:
     if before is None:
         return []
     old = placed(before)
+    new = placed(after)
     former = {name: each for each, name in predecessors(after) if each in old}
     found: set[str] = set()
-    for name, (process, instance) in placed(after).items():
+    for name, (process, instance) in new.items():
         if (earlier := old.get(name) or old.get(former.get(name, ""))) is None:
             continue
         found.update(f"env.{each}" for each in _changed_variables(earlier.process, process))
@@ -70,9 +71,11 @@ def changed_secrets(before: Topology | None, after: Topology) -> list[str]:
             with contextlib.suppress(LookupError, TypeError):
                 if _value_at(earlier.instance.settings, steps) != _value_at(instance.settings, steps):
                     found.add(".".join(map(str, (earlier.instance.node, *steps))))
-    for name in old.keys() - placed(after).keys() - set(former.values()):  # a return gives these the present values
+    removed = old.keys() - new.keys() - set(former.values())
+    for name in removed:  # a rollback starts these again, with the values that their files have now
         process = old[name].process
-        if (alike := next((each for each in after.processes if each.env == process.env), None)) is not None:
+        alike = next((each for each in after.processes if each.env == process.env), None)
+        if alike is not None:
             found.update(f"env.{each}" for each in _changed_variables(process, alike))
     return sorted(found)
 
