@@ -407,6 +407,8 @@ class LinkedWorkers:
                 self.unhandled.add(name_of(request))
             if isinstance(error, Unhandled) and request.is_job:  # the worker has made the job a dead letter already
                 self._services.has_answered(queue, request, worker, NOT_HANDLED)
+            elif isinstance(error, Unhandled):  # it must not hide that an earlier worker may have done the work
+                self._refused(request, worker, request.error or error)
             else:
                 self._refused(request, worker, error)
         elif isinstance(error, AskTimeout):  # the client has given up, too

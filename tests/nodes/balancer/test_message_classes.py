@@ -13,6 +13,7 @@ from msgspec.msgpack import decode, encode
 
 from nodes.balancer import Broker
 from zactor import Actor, Message, Ref, method, on
+from zactor.errors import ActorFailed, Failure, Unhandled
 from zactor.values.types.type_descriptions import describe_type
 from zactor.values.wire.unordered import sorted_within, unordered_paths
 
@@ -83,6 +84,27 @@ def test_a_job_from_another_process_is_retried_if_it_is_idempotent(simulated, is
 
     assert len(simulated.logged("begun")) > len(simulated.logged("done"))
     assert len(simulated.logged("done" if is_idempotent else "begun")) == 8
+
+
+class OlderWorker(Actor):
+    @on
+    def work(self, message: Charge) -> None:
+        pass
+
+
+def test_a_retry_that_finds_no_handler_does_not_deny_the_first_attempt(virtual):
+    virtual.allow_failures()
+    virtual.add("pool", Broker, workers=[virtual.add("w0", Worker), virtual.add("w1", OlderWorker)])
+    virtual.run(1)
+    errors = set()
+
+    for _ in range(6):
+        before = len(virtual.logged("begun"))
+        with pytest.raises(Failure) as raised:
+            virtual.ask("pool", Resize())
+        errors.add((len(virtual.logged("begun")) - before, raised.type))
+
+    assert errors == {(1, ActorFailed), (0, Unhandled)}
 
 
 @pytest.mark.parametrize(
