@@ -54,7 +54,7 @@ async def put_batch(metadata: MetadataClient, steps: Sequence[TransferStep]) -> 
                 changes[step.number] = Commit(inode_of(put.chunk), step.target, put.size, checksum, sealed, mode)
         ends = [Abandon(inode_of(put.chunk)) for put in puts.values()]  # these do nothing after a commit
         outcomes = await metadata.change_all((*changes.values(), *ends)) if changes or ends else []
-        if len(outcomes) < len(changes) + len(ends):  # a request with an overlong path is refused as a whole
+        if all(isinstance(each, Denied) for each in outcomes):  # a request with an overlong path is refused as a whole
             return {}
         puts.clear()
         made = [number for number, outcome in zip(changes, outcomes, strict=False) if not isinstance(outcome, Denied)]
@@ -69,7 +69,7 @@ async def _begin(metadata: MetadataClient, contents: Mapping[int, bytes], puts: 
     groups = [numbers[start : start + BEGUN_MAX] for start in range(0, len(numbers), BEGUN_MAX)]
     begins = [Begin(tuple([len(contents[number]) for number in group])) for group in groups]
     outcomes = await metadata.change_all(begins) if begins else []
-    for group, begun in zip(groups, outcomes, strict=False):
+    for group, begun in zip(groups, outcomes, strict=True):
         if isinstance(begun, Begun):
             for number, inode, place in zip(group, begun.inodes, begun.places, strict=True):
                 content = contents[number]

@@ -587,7 +587,7 @@ class FilesClient:
 
         The classes for `operations` are in `nodes.files.operations`. The request is sent at once. Await the result to
         get one outcome for each change. The outcome of a refused change is `Denied`. A refusal does not stop the later
-        changes.
+        changes. But if the server cannot read the request, as for a path of over 4,096 characters, it refuses them all.
         """
         return self._metadata.change_all(operations)
 

@@ -189,9 +189,10 @@ class MetadataClient:
     # --- changes and queries
     def change_all(self, operations: Sequence[Operation]) -> Awaitable[list[Outcome]]:
         """Send several changes in one request, at once. Awaiting the result gives an outcome for each change."""
-        if self.level == "session" and len(operations) < OPERATIONS_MAX:
+        count = len(operations)
+        if self.level == "session" and count < OPERATIONS_MAX:
             operations = (*operations, Where())  # its outcome is the index that later queries must include
-        return _PendingOutcomes(self._session.submit(encode(tuple(map(spelled, operations)))), self.saw)
+        return _PendingOutcomes(self._session.submit(encode(tuple(map(spelled, operations)))), count, self.saw)
 
     def saw(self, index: int) -> None:
         """Note that the client has seen the state at a log index. At the level `session`, no later answer is older."""
@@ -439,8 +440,9 @@ def _is_beyond_capacity(operation: Operation, space: Space) -> bool:
 class _PendingOutcomes:
     """The future answer to `change_all`. Awaiting it decodes the outcomes, and passes a log index in them to `saw`."""
 
-    def __init__(self, answer: Awaitable[bytes], saw: Callable[[int], None]) -> None:
+    def __init__(self, answer: Awaitable[bytes], count: int, saw: Callable[[int], None]) -> None:
         self._answer = answer
+        self._count = count
         self._saw = saw
 
     def __await__(self) -> Generator[Any, None, list[Outcome]]:
@@ -448,6 +450,8 @@ class _PendingOutcomes:
         outcomes = list(map(unspelled, decode_outcomes(answer)))
         if isinstance(outcomes[-1], At):
             self._saw(outcomes.pop().index)
+        elif len(outcomes) < self._count:  # the server has refused the request as a whole, with a single outcome
+            outcomes *= self._count
         return outcomes
 
     def cancel(self) -> None:

@@ -27,6 +27,7 @@ from ..operations import (
     Stat,
     Written,
 )
+from ..paths import split
 from .client import IdClient
 from .layout import with_marked_ends
 from .metadata import MetadataClient, NewFile, refusal
@@ -140,6 +141,7 @@ async def _commit_with_holes(
     new_id = (await metadata.change(ReserveIds(Guard(), 1), Reserved)).first
     place = Place(parent.id, f".zactor-sparse-{new_id}")
     path = f"{folder}/{place.name}"
+    split(path)  # if that path is too long, the file could be made, but neither renamed nor removed
     splice = SpliceFile(Guard(), new_id, written, Settings(), place=place, size=size, spans=spans)
     # If the file does not get its name, `Remove` frees its bytes.
     spliced, composed, _ = await metadata.change_all((splice, file.compose((path,)), Remove(path)))

@@ -21,7 +21,9 @@ from typing import IO, Self, TypeAlias
 
 import msgspec
 
-from zactor.errors import Failure, Refused
+from zactor.errors import Failure, OutcomeUnknown, Refused
+from zactor.replication.clients.client import RETRIED
+from zactor.replication.messages import NoSpace
 from zactor.storage.atomic import is_no_file
 
 from ..chunks import block_checksums, seal_crc
@@ -97,12 +99,19 @@ async def walk(files: FilesClient, path: str) -> AsyncIterator[tuple[str, Stat]]
 async def remove_tree(files: FilesClient, path: str) -> int:
     """Remove a file, or a folder with its whole content. Return the number of names.
 
-    Raises `NotEmpty` if another client has added a name to one of the folders meanwhile.
+    Raises `NotEmpty` if another client has added a name to one of the folders meanwhile, and `OutcomeUnknown` if the
+    metadata servers fail halfway.
     """
     names = [name async for name, _ in walk(files, path)]
     names.reverse()  # the entries of a folder go before the folder
     for start in range(0, len(names), REMOVED_AT_ONCE):
-        for outcome in await files.change([Remove(name) for name in names[start : start + REMOVED_AT_ONCE]]):
+        try:
+            outcomes = await files.change([Remove(name) for name in names[start : start + REMOVED_AT_ONCE]])
+        except (*RETRIED, NoSpace) as error:  # these say that nothing was changed
+            if not start:
+                raise
+            raise OutcomeUnknown(f"only a part of {path} is removed; remove it again: {error}") from error
+        for outcome in outcomes:
             if isinstance(outcome, Denied) and outcome.error != NotFound.wire:  # somebody else was faster
                 raise refusal(outcome)
     return len(names)

@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,9 +15,11 @@ from nodes.files.clients import trees
 from nodes.files.clients.client import FilesClient
 from nodes.files.clients.localfiles import part_of
 from nodes.files.messages import BadPath, NotEmpty, NotFound, ReadChunk, StoreBatch, StoreSmall, WriteChunk
+from nodes.files.operations import OPERATIONS_MAX, Denied, Remove
 from tests.nodes.files.standins import Cluster
-from zactor.errors import Corrupt
+from zactor.errors import Corrupt, OutcomeUnknown
 from zactor.message import Message, Ref
+from zactor.replication.messages import Unavailable
 
 pytestmark = pytest.mark.costly
 
@@ -289,6 +292,34 @@ def test_a_folder_that_gets_something_new_while_it_is_removed_stays(tree: Path) 
         return [item.name async for item in files.list("/t/sub")]
 
     assert run(cluster, work) == ["new"]
+
+
+@pytest.mark.parametrize(("requests", "error", "left"), [(0, Unavailable, 3), (1, OutcomeUnknown, 1)])
+def test_a_removal_that_ends_halfway_does_not_say_that_nothing_was_changed(monkeypatch, requests, error, left) -> None:
+    monkeypatch.setattr(trees, "REMOVED_AT_ONCE", 2)
+
+    async def work(files: FilesClient) -> int:
+        for name in "abc":
+            await files.create(f"/t/{name}", parents=True)
+        changes = iter([files.change] * requests + [Mock(side_effect=Unavailable("a majority is down"))])
+        monkeypatch.setattr(files, "change", lambda operations: next(changes)(operations))
+        with pytest.raises(error, match="a majority is down"):
+            await trees.remove_tree(files, "/t")
+        return len([item async for item in files.list("/t")])
+
+    assert run(Cluster(), work) == left
+
+
+@pytest.mark.parametrize("level", ["linearizable", "session"])
+@pytest.mark.parametrize("others", [[Remove("/b" * 2049)], [Remove("/b")] * OPERATIONS_MAX], ids=["long", "many"])
+def test_each_change_of_a_request_that_is_refused_as_a_whole_is_denied(level, others) -> None:
+    async def work(files: FilesClient) -> None:
+        await files.create("/a")
+        outcomes = await files.change([*others, Remove("/a")])
+        assert [type(each) for each in outcomes] == [Denied] * (len(others) + 1)
+        await files.stat("/a")
+
+    asyncio.run(work(FilesClient(Cluster(), Ref("metadata"), level=level)))
 
 
 def test_a_copy_has_the_mode_and_the_attributes_of_its_source() -> None:

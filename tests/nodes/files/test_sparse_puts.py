@@ -152,6 +152,18 @@ async def test_a_damaged_sparse_member_leaves_nothing(m: Mounts) -> None:
     assert ([each async for each in m.files.list("/back")], m.cluster.namespace.writes.puts) == ([], {})
 
 
+@with_mounts
+async def test_a_sparse_member_near_the_longest_path_is_refused_and_leaves_nothing(m: Mounts) -> None:
+    for name in ("d" * 254, "é" * 127):
+        folder = f"/{name}" * 16 + "/dddddd"
+        await m.files.mkdir(folder, parents=True)
+
+        report = await tar.restore(m.files, archive_of({"f": SPARSE}), folder)
+
+        assert ["the path is too long" in each for each in report.problems] == [True]
+        assert [each async for each in m.files.list(folder)] == []
+
+
 # --- on servers that are too small for the zeros
 class DoSparsePut(Message[op.Stat]):
     content: bytes
