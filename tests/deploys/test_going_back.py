@@ -143,7 +143,7 @@ def test_a_return_refuses_to_leave_a_state_with_another_node_unless_that_is_mean
 
     assert formers(history.back(Consent(adopt=("b",)))) == "a b"
     said = capsys.readouterr().err
-    assert ("a has no state any more" in said, "release 2 has discarded the state of b" in said) == (True, True)
+    assert ("a has no state any more" in said, "release 2 has discarded any state of b" in said) == (True, True)
 
 
 @pytest.mark.parametrize(("discard", "names"), [((), {"a/0", "c"}), (("a",), {"b", "c"}), (("a/*",), {"b", "c"})])
@@ -241,6 +241,25 @@ def test_a_changed_secret_is_a_release_of_its_own_which_a_return_names(history, 
     assert formers(history.back()) == "a b"
     assert "release 3 has changed env.REGION" in capsys.readouterr().err
     assert formers(history.back()) == "a"
+
+
+@pytest.mark.parametrize(
+    ("removed", "name"),
+    [
+        (secret("a", "one"), "a.key"),
+        (with_env(of("a"), FILE, A="1"), "a.env"),
+        (with_env(of("a"), Env({"A": "1", "MY_TOKEN": "1"})), "env.MY_TOKEN"),
+        (with_env(of("a"), Env({"A": "1"})), ""),
+    ],
+)
+def test_a_return_names_the_sources_that_may_have_changed_while_unused(history, capsys, removed, name: str) -> None:
+    history.add(removed)
+    history.add(of("b"))
+    wanted = WantedRelease(removed, restores=history.store.releases()[0])
+
+    check_leftovers(history.home, wanted, NO_CONSENT, say)
+
+    assert capsys.readouterr().err.partition("uses the present values of ")[2].strip() == name
 
 
 # --- consents

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from zactor.deploys.checks.state_checks import ReturnVerdict, state_checks
 from zactor.deploys.planning.wanted import WantedRelease, known_instances
+from zactor.deploys.releases.kept_topology import left_out
 from zactor.deploys.releases.store import DONE, ReleaseStore
 from zactor.deploys.rollout.changes import is_named
 from zactor.errors import Refused, UserError
@@ -79,13 +80,15 @@ def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent, say: Sa
         if node.has_durable_state and known and known.isdisjoint((name, node.was)):
             say(f"{name} has no state any more, and starts empty")
     wanted.topology = replace(topology, nodes=nodes)
+    # Not each change is noticed: a source may change while no node uses it.
+    if names := ", ".join(left_out(wanted.restores.topology)):
+        say(f"secrets and the values of env_files are not kept, so this rollback uses the present values of {names}")
     for release in later:
         if release.unkept:
-            what = f"release {release.number} has changed {', '.join(release.unkept)}"
-            say(f"{what}; secrets and the values of env_files are not kept, so this rollback cannot put them back")
+            say(f"release {release.number} has changed {', '.join(release.unkept)}; a rollback cannot put them back")
         if release.discarded:
-            what = f"release {release.number} has discarded the state of {', '.join(release.discarded)}"
-            say(f"{what}; a rollback cannot bring that state back, only a backup can")
+            what = f"release {release.number} has discarded any state of {', '.join(release.discarded)}"
+            say(f"{what}; a rollback cannot bring a state back, only a backup can")
 
 
 def as_stored(

@@ -53,6 +53,15 @@ def without_secrets(topology: Topology) -> Topology:
     return _with_settings(bare, blanked)
 
 
+def left_out(kept: Topology) -> list[str]:
+    """Return the secret settings, the secret variables and the `env_file`s whose values a kept topology lacks."""
+    names = {".".join(map(str, (node.name, *steps))) for node in kept.nodes.values() for steps in _secrets_of(node)}
+    for process in kept.processes:
+        for layer in process.env:
+            names.update(layer.files, (f"env.{name}" for name, text in layer.values.items() if text == LEFT_OUT))
+    return sorted(names)
+
+
 def changed_secrets(before: Topology | None, after: Topology) -> list[str]:
     """Return the names of the values that differ between two topologies, and that no release of `before` has."""
     if before is None:
