@@ -448,7 +448,7 @@ class _PendingOutcomes:
     def __await__(self) -> Generator[Any, None, list[Outcome]]:
         answer = yield from self._answer.__await__()
         outcomes = list(map(unspelled, decode_outcomes(answer)))
-        if isinstance(outcomes[-1], At):
+        if outcomes and isinstance(outcomes[-1], At):
             self._saw(outcomes.pop().index)
         elif len(outcomes) < self._count:  # the server has refused the request as a whole, with a single outcome
             outcomes *= self._count

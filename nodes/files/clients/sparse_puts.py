@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Iterator
 
+from ..escaping import spell
 from ..messages import READ_SIZE
 from ..operations import (
     SPANS_MAX,
@@ -141,7 +142,7 @@ async def _commit_with_holes(
     new_id = (await metadata.change(ReserveIds(Guard(), 1), Reserved)).first
     place = Place(parent.id, f".zactor-sparse-{new_id}")
     path = f"{folder}/{place.name}"
-    split(path)  # if that path is too long, the file could be made, but neither renamed nor removed
+    split(spell(path))  # if that path is too long, the file could be made, but neither renamed nor removed
     splice = SpliceFile(Guard(), new_id, written, Settings(), place=place, size=size, spans=spans)
     # If the file does not get its name, `Remove` frees its bytes.
     spliced, composed, _ = await metadata.change_all((splice, file.compose((path,)), Remove(path)))

@@ -27,8 +27,10 @@ from zactor.replication.messages import NoSpace
 from zactor.storage.atomic import is_no_file
 
 from ..chunks import block_checksums, seal_crc
+from ..escaping import spell
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, AlreadyExists, BadPath, NotAFolder, NotFound, NotUpgraded
 from ..operations import Denied, MakeLink, Remove, Rename, Stat
+from ..paths import PATH_SIZE_MAX
 from ..paths import join as join
 from .batch_puts import put_batch
 from .batches import BatchReader, in_batches
@@ -103,6 +105,12 @@ async def remove_tree(files: FilesClient, path: str) -> int:
     metadata servers fail halfway.
     """
     names = [name async for name, _ in walk(files, path)]
+    for name in names:
+        if len(spell(name).encode()) > PATH_SIZE_MAX:  # a rename of a folder has made the path so long
+            raise BadPath(
+                f"nothing was removed, since {name} has more than {PATH_SIZE_MAX} bytes; move one of its folders to a "
+                "shorter path first"
+            )
     names.reverse()  # the entries of a folder go before the folder
     for start in range(0, len(names), REMOVED_AT_ONCE):
         try:

@@ -6,7 +6,6 @@ A conditional delete must remove only the version whose ETag was compared, but `
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -44,13 +43,20 @@ async def _removal(request: S3Request, key: str, tags: str | None) -> Operation:
     request.access.check("write", request.head.bucket, key)
     await request.check_links("write", request.head.bucket, key, follow=tags is not None)
     path = path_of(request.head.bucket, key)
+    if key.endswith("/") and await _is_link(request, path):  # the folder would stay, and `HeadObject` would find it
+        raise S3Error("InvalidArgument", f"{key} is a symbolic link; delete its key without the last slash")
     if tags is not None:
         present = await find_matching(request, key, tags)
-        with contextlib.suppress(*ABSENT):
-            if key.endswith("/") or (await request.files.stat(path, follow=False)).kind == "link":
-                return RemoveKey(path, key.endswith("/"))  # a folder or link has no content that could change
-        return Compose(_DELETED, (Part(path, None if tags.strip() == "*" else present.inode),), below="/")
+        if not (key.endswith("/") or await _is_link(request, path)):  # these have no content that could change
+            return Compose(_DELETED, (Part(path, None if tags.strip() == "*" else present.inode),), below="/")
     return RemoveKey(path, key.endswith("/"))
+
+
+async def _is_link(request: S3Request, path: str) -> bool:
+    try:
+        return (await request.files.stat(path, follow=False)).kind == "link"
+    except ABSENT:
+        return False
 
 
 async def _delete(request: S3Request, deletions: Sequence[_Deletion]) -> list[S3Error | None]:

@@ -310,6 +310,23 @@ def test_a_removal_that_ends_halfway_does_not_say_that_nothing_was_changed(monke
     assert run(Cluster(), work) == left
 
 
+@pytest.mark.parametrize("letter", ["d", "é"])
+def test_a_tree_with_a_path_that_has_become_too_long_stays_whole(letter: str) -> None:
+    top = "/" + letter * 100
+
+    async def work(files: FilesClient) -> None:
+        await files.create("/t" + f"/{'d' * 254}" * 15 + "/" + "f" * 200, parents=True)
+        await files.create("/t/z")
+        await files.rename("/t", top)
+        with pytest.raises(BadPath, match="nothing was removed"):
+            await trees.remove_tree(files, top)
+        await files.stat(f"{top}/z")
+        await files.rename(top, "/t")
+        assert await trees.remove_tree(files, "/t") == 18
+
+    run(Cluster(), work)
+
+
 @pytest.mark.parametrize("level", ["linearizable", "session"])
 @pytest.mark.parametrize("others", [[Remove("/b" * 2049)], [Remove("/b")] * OPERATIONS_MAX], ids=["long", "many"])
 def test_each_change_of_a_request_that_is_refused_as_a_whole_is_denied(level, others) -> None:
@@ -318,6 +335,7 @@ def test_each_change_of_a_request_that_is_refused_as_a_whole_is_denied(level, ot
         outcomes = await files.change([*others, Remove("/a")])
         assert [type(each) for each in outcomes] == [Denied] * (len(others) + 1)
         await files.stat("/a")
+        assert await files.change([]) == []
 
     asyncio.run(work(FilesClient(Cluster(), Ref("metadata"), level=level)))
 

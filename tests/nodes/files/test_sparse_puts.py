@@ -154,7 +154,7 @@ async def test_a_damaged_sparse_member_leaves_nothing(m: Mounts) -> None:
 
 @with_mounts
 async def test_a_sparse_member_near_the_longest_path_is_refused_and_leaves_nothing(m: Mounts) -> None:
-    for name in ("d" * 254, "é" * 127):
+    for name in ("d" * 254, "é" * 127, "\U000f0001" * 31 + "d" * 6):  # the last one grows when it is escaped
         folder = f"/{name}" * 16 + "/dddddd"
         await m.files.mkdir(folder, parents=True)
 
@@ -162,6 +162,14 @@ async def test_a_sparse_member_near_the_longest_path_is_refused_and_leaves_nothi
 
         assert ["the path is too long" in each for each in report.problems] == [True]
         assert [each async for each in m.files.list(folder)] == []
+
+
+@with_mounts
+async def test_a_sparse_member_may_be_in_a_folder_whose_name_is_no_plain_text(m: Mounts) -> None:
+    for name in ("caf\udce9", "Icon\r"):
+        report = await tar.restore(m.files, archive_of({f"{name}/f": SPARSE}), "/")
+
+        assert (report.problems, await content_of(m, f"/{name}/f")) == ([], SPARSE)
 
 
 # --- on servers that are too small for the zeros

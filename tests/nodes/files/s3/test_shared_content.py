@@ -139,6 +139,16 @@ async def test_each_hard_link_is_a_key_of_its_own_but_a_symbolic_link_to_it_is_n
 
 
 @with_mounts
+async def test_a_delete_of_a_link_as_a_folder_is_refused_since_the_key_would_stay(m):
+    async with s3_of(m) as http:
+        await m.files.mkdir("/bucket/folder")
+        await m.files.symlink("/bucket/link", "folder")
+
+        assert [(await http.delete(f"/bucket/{key}")).status_code for key in ("link/", "link")] == [400, 204]
+        assert [(await http.head(f"/bucket/{key}")).status_code for key in ("link/", "folder/")] == [404, 200]
+
+
+@with_mounts
 async def test_a_private_file_stays_private_when_a_copy_replaces_it(m):
     async with s3_of(m) as http:
         await m.files.put(b"secret", "/bucket/b", mode=0o600)
