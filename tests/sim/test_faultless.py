@@ -137,6 +137,17 @@ class Front(Actor):
         self.kept.clear()
         self.after(0.2, Front.push())
 
+    def begin_late(self, refusals: int) -> None:
+        self.tell(self.back, Back.work(span_s=20))  # the rest lasts as long
+        self.after(18, Front.retry(refusals=refusals))
+
+    @method
+    async def retry(self, refusals: int) -> None:
+        try:
+            await self.ask(self.back, Back.refuse(does=refusals > 0))
+        except Refused:
+            self.after(0.1, Front.retry(refusals=refusals - 1))
+
     async def tell_stopped(self) -> None:
         child = self.spawn(Back)
         self.stop(child)
@@ -319,6 +330,14 @@ def test_a_system_may_need_seconds_and_many_events_until_it_serves(folder):
     plan = replace(runner.plan_of(topology, 2), faults=(), load=ClientLoad(200, 3))
 
     assert runner.run(topology, plan).unexplained == ()
+
+
+@pytest.mark.parametrize(("refusals", "names"), [(80, []), (10**6, ["refuse"])])
+def test_work_that_begins_after_the_clients_has_time_to_succeed(folder, refusals, names):
+    topology = load(written(folder, plain(f"n == 1 and self.begin_late({refusals})")))
+    plan = replace(runner.plan_of(topology, 2), faults=(), load=ClientLoad(200, 3))
+
+    assert [trouble.allow[0] for trouble in runner.run(topology, plan).unexplained] == names
 
 
 def test_a_client_counts_as_a_subscriber_although_it_is_stopped(folder):

@@ -488,7 +488,7 @@ class TrialRun:
         course.work(load, self._plan.for_ns, self._has_ended)
         if not self._plan.faults:
             self._end_clients()
-        for trouble in course.remarks() if self._plan.faults else course.rest(self._trial.heal_ns):
+        for trouble in course.remarks() if self._plan.faults else course.rest(self._trial.heal_ns, self._trial.allow):
             self._account.add(trouble)
 
     def _start(self) -> None:

@@ -13,7 +13,7 @@ it finds only then is a remark.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 import msgspec
 from msgspec.structs import replace
@@ -138,8 +138,12 @@ class FaultlessCourse:
         self._ended_s = self._now_s()
         self._is_whole = not load.halvings
 
-    def rest(self, heal_ns: int) -> Iterator[Trouble]:
-        """Wait at most `heal_ns` for the system's rest, and yield the troubles and the remarks."""
+    def rest(self, heal_ns: int, allow: Collection[str]) -> Iterator[Trouble]:
+        """Wait at most `heal_ns` for the system's rest, and yield the troubles and the remarks.
+
+        Work that only now turns out to fail has that time to succeed: one election may cost a client ten attempts.
+        """
+        failing = self._failing_kinds(allow)
         sim = self._sim
         end_ns = sim.now_ns + heal_ns
         look_ns = FIRST_LOOK_NS
@@ -153,7 +157,7 @@ class FaultlessCourse:
             since_ns = {each: since_ns.get(each, sim.now_ns) for each in unfinished}
             grown = list(growing(self._first, self._half, self._inventory()))
             is_unsure = any(each.sort != "remark" for each in grown) or self._witness.awaits_more_attempts()
-            if endless or sim.now_ns >= end_ns or not (has_stayed or is_unsure):
+            if endless or sim.now_ns >= end_ns or not (has_stayed or is_unsure or self._failing_kinds(allow) - failing):
                 break
         late = f" {self._now_s() - self._ended_s:.0f} s after the clients stopped"
         old = {each.kind: each for key, each in unfinished.items() if sim.now_ns - since_ns[key] >= heal_ns // 2}
@@ -180,6 +184,11 @@ class FaultlessCourse:
             came = self._witness.message_counts() - before
             going = {key: came[key] for key in going if 100 * came[key] >= PACE_PERCENT_MIN * self._quickening[key]}
         return [endless_traffic(*key, count, span_s) for key, count in going.items()]
+
+    def _failing_kinds(self, allow: Collection[str]) -> set[str]:
+        """Return the kinds of failing work that would fail the run if it ended now."""
+        found = (each for each in self._witness.failing_work(self._half_s) if each.sort == "failing_work")
+        return {each.kind for each in found if set(each.allow).isdisjoint(allow)}
 
     def _findings(self, last: Inventory) -> Iterator[Trouble]:
         yield from growing(self._first, self._half, last)
