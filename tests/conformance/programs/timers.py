@@ -75,10 +75,13 @@ class Clock(Actor):
 
     @on
     def chimes(self, message: Chimes) -> Later[str]:
-        self.after(0.03, Chime(text="last"))
-        self.after(0.02, Chime(text="second"))
-        wrong = self.after(0.015, Chime(text="taken back"))
+        # Each timer counts from its own call, and a real process may stand still between two calls. So only a timer
+        # that outlasts the program is set before a shorter one.
+        self.after(LONG_S, Chime(text="too early"))
         self.after(0.01, Chime(text="first"))
+        wrong = self.after(0.015, Chime(text="taken back"))
+        self.after(0.02, Chime(text="second"))
+        self.after(0.03, Chime(text="last"))
         self._chimes.append("in time" if self.cancel(wrong) else "too late")
         self._chiming = self.later()
         return self._chiming
