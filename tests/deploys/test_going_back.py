@@ -143,7 +143,8 @@ def test_a_return_refuses_to_leave_a_state_with_another_node_unless_that_is_mean
 
     assert formers(history.back(Consent(adopt=("b",)))) == "a b"
     said = capsys.readouterr().err
-    assert ("a has no state any more" in said, "release 2 has discarded any state of b" in said) == (True, True)
+    assert "a has no state any more" in said
+    assert "release 2 was allowed to discard the state of b" in said
 
 
 @pytest.mark.parametrize(("discard", "names"), [((), {"a/0", "c"}), (("a",), {"b", "c"}), (("a/*",), {"b", "c"})])

@@ -87,8 +87,8 @@ def check_leftovers(home: Home, wanted: WantedRelease, consent: Consent, say: Sa
         if release.unkept:
             say(f"release {release.number} has changed {', '.join(release.unkept)}; a rollback cannot put them back")
         if release.discarded:
-            what = f"release {release.number} has discarded any state of {', '.join(release.discarded)}"
-            say(f"{what}; a rollback cannot bring a state back, only a backup can")
+            what = f"release {release.number} was allowed to discard the state of {', '.join(release.discarded)}"
+            say(f"{what}; only a backup can bring a discarded state back")
 
 
 def as_stored(
