@@ -17,8 +17,8 @@ import msgspec
 
 from zactor.errors import Failure, Forbidden, OutcomeUnknown
 from zactor.message import Ref
-from zactor.replication.clients.client import RETRIED, Caller, RetryBudget
-from zactor.replication.messages import Level, NoSpace, Unavailable
+from zactor.replication.clients.client import Caller, RetryBudget
+from zactor.replication.messages import Level, Unavailable
 
 from ..chunks import block_checksums, seal_crc, unpack_checksums
 from ..messages import READ_SIZE, SMALL_SIZE_MAX, NotFound, ReadChecksums, ReadChunk, Replaced
@@ -69,7 +69,7 @@ from ..operations import (
     Written,
 )
 from .download import ReadState
-from .metadata import MetadataClient, NewFile, PutTarget
+from .metadata import NOT_APPLIED, MetadataClient, NewFile, PutTarget
 from .reader import Reader as Reader
 from .small_files import SmallFiles
 from .source import Source, SourceReader
@@ -607,7 +607,7 @@ class FilesClient:
         await self._metadata.change(TakeSnapshot(path, name), Done)
         try:
             return await self._completed_snapshot(name)
-        except (*RETRIED, NoSpace) as error:  # these say that nothing was changed
+        except NOT_APPLIED as error:
             raise OutcomeUnknown(
                 f"the snapshot {name} is begun, and goes on when the log takes changes: {error}"
             ) from error

@@ -15,8 +15,8 @@ import msgspec
 
 from zactor.errors import Failure, Refused
 from zactor.message import Ref, decoder, encode
-from zactor.replication.clients.client import Caller, RetryBudget, SessionClient, forget
-from zactor.replication.messages import Level
+from zactor.replication.clients.client import RETRIED, Caller, RetryBudget, SessionClient, forget
+from zactor.replication.messages import Level, NoSpace
 
 from ..chunks import file_checksum
 from ..escaping import spelled, unspell, unspelled
@@ -66,6 +66,9 @@ from .transfers import TransferWatch
 
 OutcomeT = TypeVar("OutcomeT", bound=Outcome)
 AnswerT = TypeVar("AnswerT", bound=Answer)
+
+NOT_APPLIED = (*RETRIED, NoSpace)
+"""The failures of a request which say that it has changed nothing, and that it may succeed later."""
 
 RENEW_S = 2.0
 """Seconds between two renewals of a session that holds puts or pins: a quarter of the default lease."""

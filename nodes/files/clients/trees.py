@@ -22,8 +22,6 @@ from typing import IO, Self, TypeAlias
 import msgspec
 
 from zactor.errors import Failure, OutcomeUnknown, Refused
-from zactor.replication.clients.client import RETRIED
-from zactor.replication.messages import NoSpace
 from zactor.storage.atomic import is_no_file
 
 from ..chunks import block_checksums, seal_crc
@@ -36,7 +34,7 @@ from .batch_puts import put_batch
 from .batches import BatchReader, in_batches
 from .client import FilesClient, IdClient
 from .localfiles import LocalSide, link_locally, make_local_folder, part_of, whole_file
-from .metadata import MetadataClient, raise_if_denied, refusal
+from .metadata import NOT_APPLIED, MetadataClient, raise_if_denied, refusal
 from .plans import (
     LocalStat,
     RefusedStep,
@@ -115,7 +113,7 @@ async def remove_tree(files: FilesClient, path: str) -> int:
     for start in range(0, len(names), REMOVED_AT_ONCE):
         try:
             outcomes = await files.change([Remove(name) for name in names[start : start + REMOVED_AT_ONCE]])
-        except (*RETRIED, NoSpace) as error:  # these say that nothing was changed
+        except NOT_APPLIED as error:
             if not start:
                 raise
             raise OutcomeUnknown(f"only a part of {path} is removed; remove it again: {error}") from error

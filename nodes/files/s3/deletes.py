@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from zactor.errors import Failure
+
 from ..clients.metadata import refusal
 from ..operations import Compose, Denied, Operation, Part, Remove, RemoveKey
 from . import folderkeys
@@ -43,8 +45,6 @@ async def _removal(request: S3Request, key: str, tags: str | None) -> Operation:
     request.access.check("write", request.head.bucket, key)
     await request.check_links("write", request.head.bucket, key, follow=tags is not None)
     path = path_of(request.head.bucket, key)
-    if key.endswith("/") and await _is_link(request, path):  # the folder would stay, and `HeadObject` would find it
-        raise S3Error("InvalidArgument", f"{key} is a symbolic link; delete its key without the last slash")
     if tags is not None:
         present = await find_matching(request, key, tags)
         if not (key.endswith("/") or await _is_link(request, path)):  # these have no content that could change
@@ -81,14 +81,20 @@ async def _delete(request: S3Request, deletions: Sequence[_Deletion]) -> list[S3
     if refused or not changes:  # a missing bucket looks like a missing key, which would be a success
         await check_bucket(request, request.head.bucket)
     for index, failure in refused.items():
-        deletion = deletions[index]
-        if not isinstance(failure, ABSENT):
-            errors[index] = await error_of_write(request, failure, deletion.key, deletion.tags)
-        elif deletion.tags is not None:
-            errors[index] = S3Error("NoSuchKey", f"there is no key {deletion.key}", Key=deletion.key)
-    folders = [each.path for each in changes.values() if isinstance(each, RemoveKey) and each.is_folder]
+        errors[index] = await _error_of_refusal(request, failure, *deletions[index])
+    deleted = [change for index, change in changes.items() if errors[index] is None]
+    folders = [each.path for each in deleted if isinstance(each, RemoveKey) and each.is_folder]
     await folderkeys.remove_headers(request.files, folders)
     return errors
+
+
+async def _error_of_refusal(request: S3Request, failure: Failure, key: str, tags: str | None) -> S3Error | None:
+    """Return the error for a deletion that the file system has refused, or None if it counts as a success."""
+    if not isinstance(failure, ABSENT):
+        return await error_of_write(request, failure, key, tags)
+    if key.endswith("/") and await _is_link(request, path_of(request.head.bucket, key)):  # `HeadObject` still finds it
+        return S3Error("InvalidArgument", f"{key} is a symbolic link; delete its key without the last slash")
+    return None if tags is None else S3Error("NoSuchKey", f"there is no key {key}", Key=key)
 
 
 async def delete_object(request: S3Request) -> None:

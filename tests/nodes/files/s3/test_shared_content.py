@@ -144,8 +144,20 @@ async def test_a_delete_of_a_link_as_a_folder_is_refused_since_the_key_would_sta
         await m.files.mkdir("/bucket/folder")
         await m.files.symlink("/bucket/link", "folder")
 
+        assert (await http.delete("/bucket/link/", headers={"if-match": "*"})).status_code == 400
         assert [(await http.delete(f"/bucket/{key}")).status_code for key in ("link/", "link")] == [400, 204]
         assert [(await http.head(f"/bucket/{key}")).status_code for key in ("link/", "folder/")] == [404, 200]
+
+
+@with_mounts
+async def test_a_refused_delete_leaves_the_headers_of_a_folder_key(m):
+    async with s3_of(m) as http:
+        await m.files.mkdir("/bucket/folder")
+        await m.files.symlink("/bucket/link", "folder")
+        assert (await http.put("/bucket/link/", headers={"x-amz-meta-owner": "ann"})).status_code == 200
+
+        assert (await http.delete("/bucket/link/")).status_code == 400
+        assert (await http.head("/bucket/link/")).headers["x-amz-meta-owner"] == "ann"
 
 
 @with_mounts
