@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from itertools import takewhile
 
 import pytest
@@ -36,15 +37,17 @@ def test_its_files_fit_the_new_project_and_its_kinds_are_found_when_it_is_instal
     project = place.folder / "word-count"
     for each in BLOCKS:
         edit(each, project)
-    record = project / "word_count-0.1.0.dist-info"
-    record.mkdir()
+    installed = place.folder / "installed"
+    record = installed / "word_count-0.1.0.dist-info"
+    record.mkdir(parents=True)
+    shutil.copy(project / "word_count.py", installed)
     (record / "METADATA").write_text("Name: word-count\nVersion: 0.1.0\n")
     (announced,) = [each.text for each in BLOCKS if each.language == "toml"]
     assert announced.rstrip() in (project / "pyproject.toml").read_text()
     (record / "entry_points.txt").write_text("[zactor.nodes]\nword_count = word_count:KINDS\n")
-    environment = {**place.environment, "PYTHONPATH": str(project)}
+    environment = {**place.environment, "PYTHONPATH": str(installed)}
 
-    Reader(place.folder, environment).follow(blocks_of("an-installed-package"))
+    Reader(project, environment).follow(blocks_of("an-installed-package"))
 
 
 @pytest.mark.live

@@ -51,10 +51,12 @@ def check_imports(processes: Sequence[Process], tree: SourceTree, report: Diagno
     for node, instance in first.items():
         if registry.is_by_class(instance.kind) and not registry.is_file(instance.kind):
             top = instance.kind.partition(":")[0].partition(".")[0]
-            if text := clashes.hiding(top, [Path(instance.folder)]):
+            text = clashes.hiding(top, [Path(instance.folder)])
+            # This form of a kind may well mean the installed module, as in a project that has installed its own wheel.
+            if text and not clashes.is_installed_unchanged(top, Path(instance.folder)):
                 hidden.append((node, f"the kind {instance.kind} {text}"))
     for node, text in hidden:
-        fix = "rename your own module, or remove the other one"
+        fix = "if both are your package, install it with `pip install -e`; else rename your module, or remove the other"
         report.add(tree.place(node, "kind"), join("nodes", node, "kind"), f"{text}; {fix}")
 
 

@@ -115,7 +115,9 @@ def test_a_relative_import_with_an_alternative_takes_the_alternative_as_before(f
         ({"till.py": f"import rates{TILL}", "rates.py": ""}, "./till.py:Till", "till.py:1 imports rates from"),
         ({"till.py": f"import tax{TILL}", "tax.py": "import rates", "rates.py": ""}, "./till.py:Till", "tax.py:1"),
         ({"till.py": f"import calendar{TILL}", "calendar.py": ""}, "./till.py:Till", "imports calendar from"),
-        ({"rates.py": TILL}, "rates:Till", "the kind rates:Till imports rates from"),
+        ({"rates.py": f"{TILL}\nPRICE = 7"}, "rates:Till", "the kind rates:Till imports rates from"),
+        ({"rates/__init__.py": TILL}, "rates:Till", "the kind rates:Till imports rates from"),
+        ({"rates.py": TILL}, "rates:Till", ""),
         ({"till.py": TILL, "rates.py": ""}, "./till.py:Till", ""),
         ({"till.py": f"import rates{TILL}"}, "./till.py:Till", ""),
         (
@@ -134,6 +136,19 @@ def test_a_module_that_an_installed_one_hides_is_refused(
 
     with pytest.raises(UserError, match=said) if said else contextlib.nullcontext():
         read.read(f"name: t\nnodes: {{till: {{kind: '{kind}'}}}}", folder / "project/t.yaml")
+
+
+@pytest.mark.parametrize(
+    ("edits", "is_refused"), [({}, False), ({"kiosk/tests/test_it.py": ""}, False), ({"kiosk/a/rates.py": "#"}, True)]
+)
+def test_a_kind_of_the_projects_installed_package_is_refused_once_a_source_differs(folder, edits, is_refused) -> None:
+    package = {"kiosk/__init__.py": "", "kiosk/till.py": TILL, "kiosk/a/rates.py": ""}
+    write(folder / "project", package | edits)
+    write(folder / "installed", package)
+    sys.path.append(str(folder / "installed"))
+
+    with pytest.raises(UserError, match="pip install -e") if is_refused else contextlib.nullcontext():
+        read.read("name: t\nnodes: {till: {kind: 'kiosk.till:Till'}}", folder / "project/t.yaml")
 
 
 def test_the_path_of_a_program_lacks_the_folders_of_single_nodes(folder: Path) -> None:

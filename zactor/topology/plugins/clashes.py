@@ -120,6 +120,17 @@ def hiding(top: str, folders: Sequence[Path], *, is_kept_in_nodes: bool = False)
     return f"imports {top} from {origin}, and not from {own}"
 
 
+def is_installed_unchanged(top: str, folder: Path) -> bool:
+    """Return whether each source file of the installed module or package `top` has an equal one in a folder."""
+    origin = Path(_installed_at(top))
+    root = origin.parent.parent if origin.stem == "__init__" else origin.parent
+    files = [origin, *origin.parent.rglob("*.py")] if origin.stem == "__init__" else [origin]
+    try:
+        return all(file.read_bytes() == kept_code.read_bytes(folder / file.relative_to(root)) for file in files)
+    except OSError:
+        return False
+
+
 def _installed_at(top: str) -> str:
     """Return the file of a module that a process finds before it looks into the users' folders; or ""."""
     if top in sys.builtin_module_names:
