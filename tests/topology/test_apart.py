@@ -47,7 +47,7 @@ def test_prints_variables_threads_programs_and_ports_stay_behind(
             f"server = socket.create_server({held.getsockname()})\n"
             "os.chdir('/')\n"
         )
-        threads = threading.active_count()
+        threads = set(threading.enumerate())
 
         topology = load_file(file)
         costs(topology), resources_of(topology, topology.processes)
@@ -55,7 +55,7 @@ def test_prints_variables_threads_programs_and_ports_stay_behind(
     assert list(topology.nodes) == ["a"]
     assert "noisy" not in sys.modules
     assert "SET_AT_IMPORT" not in os.environ
-    assert threading.active_count() == threads
+    assert set(threading.enumerate()) <= threads
     assert tuple(capfd.readouterr()) == ("", "")
     eventually(lambda: not alive(int((folder / "pid").read_text())))
 

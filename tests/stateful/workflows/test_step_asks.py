@@ -168,20 +168,20 @@ def importing(stage, function):
 
 @pytest.mark.parametrize("function", [by_a_helper, by_a_thread])
 def test_a_def_asks_in_simulated_time_and_a_kill_ends_its_thread(function):
-    threads = threading.active_count()
+    threads = set(threading.enumerate())
     traces = []
     for _ in range(2):
         with Simulated(1) as stage:
             importing(stage, function)
             stage.run(1.5)
             stage.kill("runs")
-            assert threading.active_count() == threads
+            assert set(threading.enumerate()) <= threads
             totals, seconds = stage.result("runs:1", 60)
             assert (totals, seconds) == ([1, 2, 3], 3)
             stage.start("runs:2", Go(node=function.__name__))
             stage.run(0.5)
             traces.append(stage.trace)
-        assert threading.active_count() == threads
+        assert set(threading.enumerate()) <= threads
     assert traces[0] == traces[1]
 
 
