@@ -126,7 +126,7 @@ def test_a_judge_that_runs_as_an_invariant_is_warned_of_and_fails(write: Write) 
         result = simulate(write(source))
 
     assert (result.verdict, result.rule) == ("violation", "unexplained")
-    assert re.search("the invariant .* raised TypeError", result.because)
+    assert re.search("the invariant .* raised (TypeError|KeyError)", result.because)  # Python 3.12 hashes slices
 
 
 def test_an_invariant_that_returns_a_list_of_problems_reports_them(write: Write) -> None:
