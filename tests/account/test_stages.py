@@ -444,7 +444,8 @@ def test_lost(virtual):
 def test_by_default_each_trouble_fails_its_test(pytester, more):
     pytester.makepyfile(test_ovens=PROJECT)
 
-    pytester.runpytest(*more).assert_outcomes(passed=1, failed=3, warnings=0)
+    # Within this process, pytest would warn of plugins that are imported already.
+    pytester.runpytest_subprocess(*more).assert_outcomes(passed=1, failed=3, warnings=0)
 
 
 @pytest.mark.costly
