@@ -15,7 +15,7 @@ import pytest
 from tests.live.running import Launched, private_runtime, tried, zactor
 from zactor.values.secrets.masking import ERRORS_MAX
 
-pytestmark = [pytest.mark.costly, pytest.mark.live]
+pytestmark = [pytest.mark.costly, pytest.mark.live, pytest.mark.platform]
 
 TOPOLOGY = """\
 name: leaks
