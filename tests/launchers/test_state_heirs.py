@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.launchers.virtual_runs import HOSTS, built, node
 from zactor.errors import UserError
@@ -45,6 +47,8 @@ def plan(records: dict[str, Record], *nodes: NodeSpec, empty: str = "", **wish: 
 
 
 BOTH = plain("old") | plain("new")
+STATES = ("old", "old/0", "old/1", "new", "new/0")
+TWINS = plain("old/0", is_active=False) | plain("old")
 HEIR = node("new", was="old")
 HEIRS: dict[str, tuple[dict[str, Record], NodeSpec, dict[str, Any], dict[str, str] | str]] = {
     "was": (plain("old"), HEIR, {}, {"old": "new"}),
@@ -54,8 +58,11 @@ HEIRS: dict[str, tuple[dict[str, Record], NodeSpec, dict[str, Any], dict[str, st
     "the heir is discarded": (BOTH, HEIR, {"discard": ("new",)}, {"old": "new"}),
     "the heir was let go": (plain("old") | plain("new", is_released=True), HEIR, {}, {"old": "new"}),
     "the former is being let go": (plain("old"), HEIR, {"going": ["old"]}, {}),
-    "the former once had replicas": (plain("old/0", is_active=False) | plain("old"), HEIR, {}, {"old": "new"}),
-    "the former once had none": (plain("old/0") | plain("old", is_active=False), HEIR, {}, {"old/0": "new"}),
+    "the former once had replicas": (TWINS, HEIR, {}, "two: up --discard-state old, or up --discard-state old/0$"),
+    "the former once had replicas, and is empty": (TWINS, HEIR, {"empty": "old"}, "and also that of old;"),
+    "the former once had empty replicas": (TWINS, HEIR, {"empty": "old/0"}, {"old": "new"}),
+    "the former's replica is discarded": (TWINS, HEIR, {"discard": ("old/0",)}, {"old": "new"}),
+    "the former once had none": (plain("old/0") | plain("old", is_active=False), HEIR, {}, "and also that of old/0;"),
     "the former has left two states": (
         plain("old/0", is_active=False) | plain("old", is_active=False),
         HEIR,
@@ -67,6 +74,24 @@ HEIRS: dict[str, tuple[dict[str, Record], NodeSpec, dict[str, Any], dict[str, st
         HEIR,
         {},
         "two: up --discard-state old, or up --discard-state new/0$",
+    ),
+    "the heir's name has left a replica": (
+        plain("old") | plain("new/0", is_active=False),
+        HEIR,
+        {},
+        "two: up --discard-state old, or up --discard-state new/0$",
+    ),
+    "the heir's name has left a single state": (
+        plain("old/0") | plain("new", is_active=False),
+        node("new", 2, was="old"),
+        {},
+        "two: up --discard-state old/0, or up --discard-state new$",
+    ),
+    "the heir's name has left a replica that was let go": (
+        plain("old") | plain("new/0", is_active=False, is_released=True),
+        HEIR,
+        {},
+        {"old": "new"},
     ),
     "replicas": (plain("n"), node("n", 2), {}, "would start without"),
     "replicas, no files": (plain("n"), node("n", 2), {"empty": "n"}, {}),
@@ -101,6 +126,33 @@ def test_a_node_takes_over_a_state_only_if_that_is_meant_and_no_other_is_lost(ca
             plan(records, wanted, **more)
     else:
         assert plan(records, wanted, **more).renames == expected
+
+
+@pytest.mark.parametrize("replicas", [None, 2])
+@pytest.mark.parametrize("empty", ["", *STATES])
+def test_a_rename_that_is_admitted_leaves_nothing_for_the_next_plan(replicas: int | None, empty: str) -> None:
+    """A deploy plans again for each of its steps, and `was` may stay in the file."""
+    heir = node("new", replicas, was="old")
+    admitted = 0
+    for states in product((None, True, False), repeat=len(STATES)):
+        records = {
+            name: Record(HERE, name, KIND, is_active)
+            for name, is_active in zip(STATES, states, strict=True)
+            if is_active is not None
+        }
+        try:
+            renames = plan(records, heir, empty=empty).renames
+        except StateRefused:
+            continue
+        admitted += bool(renames)
+        after = {name: each for name, each in records.items() if name not in renames}
+        after |= {new: records[old] for old, new in renames.items()}
+        after = {name: replace(each, is_active=name in heir.instances()) for name, each in after.items()}
+        now_empty = renames.get(empty, "" if empty in renames.values() else empty)
+
+        assert len(set(renames.values())) == len(renames), records
+        assert plan(after, heir, empty=now_empty).renames == {}, records
+    assert admitted
 
 
 def test_a_node_that_stays_keeps_its_state_from_a_node_that_names_it() -> None:

@@ -64,7 +64,7 @@ class Box(Ledger, keyed=True):
 NAMES = {"Filer": ("fa", "fb", "fc"), "Ledger": ("la", "lb", "lc"), "Box": ("boxes",)}
 """The names of each kind. They are few, so that a name is used again."""
 
-TWO_STATES = "but has a state of its own"
+TWO_STATES = "discard one of the two"
 NEW_FIELD = "to discard these values"
 LEFT_BEHIND = "would leave its state behind"
 NEW_REPLICAS = "would start without the state"
@@ -224,10 +224,14 @@ class Operator:
         if cause == LEFT_BEHIND:
             return re.findall(r"meant to start empty, run: .*( --discard-state \w+)", refusal)[0]
         new, old = re.findall(r"(\S+) would take over the state of ([\w/]+)", refusal)[0]
-        unwanted = new if self.stored[slot_of(old)] == version.states[slot_of(new)] else old
+        own = next(iter(re.findall(r"and also that of ([\w/]+)", refusal)), new)
+        unwanted = own if self.stored[slot_of(old)] == version.states[slot_of(new)] else old
         assert flag != "--back" or "--back --discard-state" in refusal
         del self.stored[slot_of(unwanted)]
         return f" --discard-state {unwanted}"
+
+    def has_states_of(self, version: Version) -> bool:
+        return set(version.states.values()) <= set(self.stored.values())
 
     def go_back(self, later: Version, earlier: Version) -> None:
         said = self.up(earlier, "--back", [TWO_STATES, NEW_FIELD])
@@ -297,11 +301,13 @@ def operate(seed: int) -> dict[str, int]:
             operator.deploy(version, versions[:index])
         target = dice.choice((0, dice.randrange(len(versions) - 1)))
         for index in reversed(range(target, len(versions) - 1)):
+            if not operator.has_states_of(versions[index]):  # only a backup brings a discarded state back
+                target = index + 1
+                break
             operator.go_back(versions[index + 1], versions[index])
         last = replace(versions[-1], region=versions[target].region)
-        has_all_states = set(last.states.values()) <= set(operator.stored.values())
         # Forward again. The last files know only the last rename.
-        if dice.random() < 0.25 and last != versions[target] and has_all_states:
+        if dice.random() < 0.25 and last != versions[target] and operator.has_states_of(last):
             operator.up(versions[-1], "--code", [TWO_STATES, NEW_REPLICAS, LEFT_BEHIND])
             operator.go_back(last, versions[target])
         operator.restore_on_an_empty_disk(versions[target])

@@ -122,8 +122,8 @@ class _Planner:
             self._plan_discard(name)
         self._check_sorts()
         stale = superseded(self._records)
-        for old, new in predecessors(self._wanted):
-            if old in self._records and not (old in self._placed or old in self._wish.going or old in stale):
+        for old, new in sorted(predecessors(self._wanted), key=lambda pair: pair[0] in stale):
+            if old in self._records and old not in self._placed and old not in self._wish.going:
                 self._plan_rename(old, new)
         for name, record in self._records.items():
             if record.becomes and record.becomes != (self._plan.renames | self._plan.imports).get(self._old(name)):
@@ -187,9 +187,11 @@ class _Planner:
         # `was:` in the file asks for the rename.
         is_said = node_name(old) == node.was and not (record.is_released and node.repairs)
         if new in self._records and not self._records[new].is_released:
-            if not (is_said or record.is_active) or self._is_empty(old):
+            # No state stays beside one that is taken over, as `NODE` beside `NODE/0`: a later plan would claim it.
+            is_second = new in self._former and not record.is_released
+            if not (is_said or is_second or record.is_active) or self._is_empty(old):
                 return
-            if not self._is_empty(new):
+            if new in self._former or not self._is_empty(new):
                 own = self._former.get(new) or (f"'{node.name}/*'" if node.sharding else new)
                 hint = f"discard one of the two: {up} --discard-state {own}, or {up} --discard-state {old}"
                 other = f"and also that of {own}" if new in self._former else "but has a state of its own"
