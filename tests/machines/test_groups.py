@@ -5,9 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from nodes.raft.messages import TakeSnapshotNow
 from tests.machines.stores import Item, StoreV1, StoreV2
 from zactor import (
     Actor,
+    ActorStopped,
     Client,
     Failure,
     Machine,
@@ -23,6 +25,9 @@ from zactor.cli.main import run as zactor
 from zactor.judges import History
 from zactor.judges.judge import judge_named, model_named
 from zactor.kernel.queries.inspection import early_warnings
+from zactor.replication import LogFiles
+from zactor.replication.log.snapshot_transfer import Snapshots
+from zactor.storage.disk import Disk
 from zactor.testing.faults import Simulated
 
 PROTOCOLS = ["raft", "paxos", "roles"]
@@ -156,6 +161,41 @@ def test_a_stop_takes_a_snapshot_unless_the_peers_run_different_code(simulated, 
     simulated.run(1.0)
 
     assert len(simulated.logged("snapshot_taken", "store/0")) == count  # the first one has the first definition
+
+
+@pytest.mark.parametrize(
+    ("owner", "step", "calls", "events"),
+    [
+        (Disk, "sync_folder", 3, ["snapshot_taken"]),  # the journal's name is synced anew, and then the snapshot's
+        (Snapshots, "_freeze", 2, ["snapshot_taken"]),
+        (LogFiles, "_carry", 1, ["snapshot_failed"]),
+    ],
+)
+def test_a_stop_builds_on_no_unfinished_step_of_a_snapshot(
+    simulated, group_of, monkeypatch, owner, step, calls, events
+):
+    group = group_of("raft")
+    group.ask(StoreV1.append("a", "1"))
+    simulated.run(1.0)
+    peer, original, results = simulated.actor("store/0"), getattr(owner, step), []
+
+    async def stall_once(*values):
+        results.append(await original(*values))
+        if len(results) == 1:
+            await peer.sleep(1.0)
+        return results[-1]
+
+    monkeypatch.setattr(owner, step, stall_once)
+    answer = simulated.start_ask("store/0", TakeSnapshotNow())
+    simulated.until(lambda: bool(results))
+
+    peer._cell.kernel.life.stop_now(peer._cell, "the test wants that")
+    with pytest.raises(ActorStopped):
+        answer.result()
+    simulated.run(1.0)
+
+    logged = [name for name in ("snapshot_taken", "snapshot_failed") for _ in simulated.logged(name, "store/0")]
+    assert (len(results), logged[1:]) == (calls, events)  # the first snapshot has the first definition
 
 
 def test_a_peer_says_when_its_code_has_waited_for_long(simulated, group_of):

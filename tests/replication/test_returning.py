@@ -64,6 +64,7 @@ class Member:
             roster=SimpleNamespace(others=[SimpleNamespace(name=name) for name in "bc"]),
             core_timer=SimpleNamespace(hears_leader=False),
             machine_health=SimpleNamespace(recall=ignore),
+            finish_anyway=ignore,
         )
         run(write_down(self.disk, PeerMemory(1, "a", GENESIS)))
 

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from zactor.kernel.actors.turn_disk import TurnDisk
+from zactor.kernel.asking.cancelling import finish_anyway
 from zactor.message import Ref
 from zactor.replication.consensus.coretimer import CoreTimer
 from zactor.replication.consensus.health import GroupHealth
@@ -106,6 +107,10 @@ class MemberParts:
         self._cutting = cutting
         self._begin_log(service)
         self.roster.begin(cell, others)
+
+    def finish_anyway(self) -> None:
+        """Let the running handler go on if its asker gives up."""
+        finish_anyway(self._cell.kernel)
 
     def _begin_log(self, service: Service) -> None:
         member = self._member

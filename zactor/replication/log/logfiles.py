@@ -151,6 +151,7 @@ class LogFiles(Generic[H]):
         self._older_size = 0  # of journals before this one, since the last snapshot was begun
         self._journal = Journal(self._disk, "")
         self._next: Journal | None = None
+        self._prepared_size = 0  # of `_next`, before a switch writes to it
         self._incoming = Incoming(self._disk, TAKEN)
         self._incoming_size = 0
         self._incoming_index = 0
@@ -356,12 +357,19 @@ class LogFiles(Generic[H]):
             return  # an earlier attempt has prepared the journal, and a snapshot may refer to it by now
         number = self.number + 1
         try:
-            self._next = await self._make_journal(number)
+            journal = await self._make_journal(number)
         except DiskFull:
             await self._disk.remove(f"{JOURNAL}{number}")
             raise
         await self._disk.synced()
         await self._disk.sync_folder()
+        self._next = journal  # not before it is durable: a stop may end this call, and then take a snapshot
+        self._prepared_size = journal.size
+
+    @property
+    def is_half_switched(self) -> bool:
+        """Whether a `switch` has written to the prepared journal, and has not ended."""
+        return self._next is not None and self._next.size > self._prepared_size
 
     async def _switch(self, index: int, records: Iterable[object]) -> None:
         """Go on in the prepared journal. `records` carry the state after the snapshot at `index` into that journal.

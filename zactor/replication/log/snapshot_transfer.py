@@ -227,8 +227,10 @@ class Snapshots(Generic[H]):
             self._actor.log.warning("snapshot_failed", because=str(error))
 
     async def take_last(self) -> None:
-        """Take a snapshot at the member's stop, which has ended all transfers."""
-        if not self._actor.saving.is_full:
+        """Take a snapshot at the member's stop, which has ended all transfers and any other snapshot."""
+        if self._storage.is_half_switched:  # as after a crash, only a start can go on with these files
+            self._actor.log.warning("snapshot_failed", because="the stop has interrupted another snapshot")
+        elif not self._actor.saving.is_full:
             await self.take()
 
     async def take_now(self, *, keeps_entries: bool = True) -> int:
@@ -237,6 +239,7 @@ class Snapshots(Generic[H]):
         Without `keeps_entries`, `keep_bytes` counts as 0. A new peer then gets the snapshot, and not the commands.
         """
         with self.reserved():
+            finish_anyway(self._cell.kernel)  # the journal must not be left half switched
             self._keeps_entries &= keeps_entries
             try:
                 return await self._write()
@@ -310,15 +313,11 @@ class Snapshots(Generic[H]):
         actor = self._actor
         storage = self._storage
         await storage.prepare()
-        async with actor.saving.hold():
-            parts = await self._freeze()
-            head = log.head()
-            try:
+        with contextlib.ExitStack() as frozen:
+            async with actor.saving.hold():
+                parts = frozen.enter_context(contextlib.closing(await self._freeze()))
+                head = log.head()
                 await log.switch(head)
-            except DiskFull:
-                parts.close()
-                raise
-        with contextlib.closing(parts):
             await storage.write_snapshot(head, parts)
         log.compact(head.index)
         return head.index

@@ -468,6 +468,7 @@ class Founding(Generic[A, R]):
         if self._timer.hears_leader:
             await actor.sleep(3 * actor.election_timeout / 1e9)  # its majority may have gone a moment ago
         self._check_alone(await self._ask_all())
+        self._parts.finish_anyway()  # else a command that stops waiting would leave the group without a leader
         # The new lineage comes first. After a crash in between nobody leads, and the command is given again.
         self._is_recovering = True
         self.doubt = _RECOVERING
