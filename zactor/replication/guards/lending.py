@@ -117,8 +117,9 @@ class StateLender:
         """Read the stored and the present state into memory. Raises `Refused`, `Corrupt`, `DiskFull`."""
         member = self._member
         snapshotter = self._snapshotter
-        self._items.clear()
         with snapshotter.reserved():
+            self._token = 0  # an earlier borrower must not take the empty page for the end of its loan
+            self._items.clear()
             head, stored = await self._files.read_stored()
             start = (0, 0, 0) if head is None else (head.index, head.applied, head.time_ns)
             first = start[0] + 1

@@ -174,5 +174,7 @@ class Saving:
                 raise DiskFull("an earlier write to the log failed because the disk is full")
             yield
         finally:
-            self.is_held = False
-            self._go_on()
+            # The actor's end may cut a switch short. A start would take a later save in the old journal for lost.
+            if not self._storage.is_half_switched:
+                self.is_held = False
+                self._go_on()
