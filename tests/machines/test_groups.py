@@ -164,20 +164,20 @@ def test_a_stop_takes_a_snapshot_unless_the_peers_run_different_code(simulated, 
 
 
 @pytest.mark.parametrize(
-    ("owner", "step", "calls", "events"),
+    ("owner", "step", "calls"),
     [
-        (Disk, "sync_folder", 3, ["snapshot_taken"]),  # the journal's name is synced anew, and then the snapshot's
-        (Snapshots, "_freeze", 2, ["snapshot_taken"]),
-        (LogFiles, "_carry", 1, ["snapshot_failed"]),
+        (Disk, "sync_folder", 3),  # the journal's name is synced anew, and then the snapshot's
+        (Snapshots, "_freeze", 2),
+        (LogFiles, "_carry", 2),
     ],
 )
-def test_a_stop_builds_on_no_unfinished_step_of_a_snapshot(
-    simulated, group_of, monkeypatch, owner, step, calls, events
-):
+def test_a_stop_repeats_the_step_of_a_snapshot_that_it_interrupts(simulated, group_of, monkeypatch, owner, step, calls):
     group = group_of("raft")
     group.ask(StoreV1.append("a", "1"))
     simulated.run(1.0)
-    peer, original, results = simulated.actor("store/0"), getattr(owner, step), []
+    peer = simulated.actor("store/0")
+    original = getattr(owner, step)
+    results = []
 
     async def stall_once(*values):
         results.append(await original(*values))
@@ -194,8 +194,8 @@ def test_a_stop_builds_on_no_unfinished_step_of_a_snapshot(
         answer.result()
     simulated.run(1.0)
 
-    logged = [name for name in ("snapshot_taken", "snapshot_failed") for _ in simulated.logged(name, "store/0")]
-    assert (len(results), logged[1:]) == (calls, events)  # the first snapshot has the first definition
+    assert len(results) == calls
+    assert len(simulated.logged("snapshot_taken", "store/0")) == 2  # the first one has the first definition
 
 
 def test_a_peer_says_when_its_code_has_waited_for_long(simulated, group_of):

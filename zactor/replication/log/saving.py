@@ -174,7 +174,7 @@ class Saving:
                 raise DiskFull("an earlier write to the log failed because the disk is full")
             yield
         finally:
-            # The actor's end may cut a switch short. A start would take a later save in the old journal for lost.
+            # A stop may interrupt a switch. Save no more to the old journal then: the next start would miss that save.
             if not self._storage.is_half_switched:
                 self.is_held = False
                 self._go_on()

@@ -228,9 +228,7 @@ class Snapshots(Generic[H]):
 
     async def take_last(self) -> None:
         """Take a snapshot at the member's stop, which has ended all transfers and any other snapshot."""
-        if self._storage.is_half_switched:  # as after a crash, only a start can go on with these files
-            self._actor.log.warning("snapshot_failed", because="the stop has interrupted another snapshot")
-        elif not self._actor.saving.is_full:
+        if not self._actor.saving.is_full:
             await self.take()
 
     async def take_now(self, *, keeps_entries: bool = True) -> int:
