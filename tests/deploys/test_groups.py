@@ -235,6 +235,41 @@ def test_a_command_that_is_edited_while_the_group_is_down_does_not_change_the_pa
         assert project.ask("meter add amount=1") == 3
 
 
+@pytest.mark.parametrize("kind", ["raft", "roles", "alone"])
+def test_a_machine_of_bytes_that_is_edited_while_the_group_is_down_must_apply_its_log_as_before(kind: str) -> None:
+    with running(kind) as project:
+        submit(project, b"3")
+        project.zactor("down")
+
+        project.edit("meter.py", "+= int", "-= int")
+        project.zactor("up -d", None)
+        until(lambda: "reaches another state from the log" in project.zactor("ps", None).out)
+
+        project.edit("meter.py", "-= int", "+= int", "first", "second")
+        project.zactor("up --code")
+        assert submit(project, b"1") == b"second 4"
+        project.zactor("down")
+        project.edit("meter.py", "second", "third")
+        project.zactor("up -d")
+        assert submit(project, b"1") == b"third 5"
+
+
+@pytest.mark.parametrize("kind", ["alone", "hosts"])
+def test_a_restored_group_takes_edited_code_only_after_the_former_code(kind: str) -> None:
+    with running(kind, TYPED) as project:
+        assert project.ask("meter add amount=1") == 1
+        project.zactor("save backup")  # as a crash leaves the folders
+        project.zactor("down")
+        project.zactor("restore backup --yes")
+
+        project.edit("meter.py", "self.count += amount", "self.count += 2 * amount")
+        assert "since this peer crashed or was saved" in project.zactor("up -d", 1).err
+
+        project.zactor("up --accepted -d")
+        assert "gives other answers to entry" in refused(project, "up --code")
+        assert project.ask("meter add amount=1") == 2
+
+
 @pytest.mark.parametrize("kind", ["alone", "hosts"])
 def test_the_machine_of_an_installed_package_is_deployed(kind: str) -> None:
     files = {

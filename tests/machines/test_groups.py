@@ -26,6 +26,7 @@ from zactor.judges import History
 from zactor.judges.judge import judge_named, model_named
 from zactor.kernel.queries.inspection import early_warnings
 from zactor.replication import LogFiles
+from zactor.replication.guards.witness import CodeIsChecked
 from zactor.replication.log.snapshot_transfer import Snapshots
 from zactor.storage.disk import Disk
 from zactor.testing.faults import Simulated
@@ -287,6 +288,8 @@ def upgrade_under_faults(patch, protocol, seed):
         for name in clerks:
             stage.actor(name).history = history
             stage.tell(name, Clerk.work(stage.actor(name).now_ns() + 40 * 10**9))
+        for name in group.names:
+            stage.ask(name, CodeIsChecked())
         stage.trouble(20.0, "pause", "partition", "cut", "slow", "slow_disk", "step")
         for name in stage.rng.sample(group.names, 3) + stage.rng.sample(group.names, 3):
             stage.run(1.0 + stage.rng.random() * 3)

@@ -14,6 +14,7 @@ from tests.nodes.paxos.peers import Peers as PaxosPeers
 from tests.nodes.raft.peers import Peers
 from zactor import Actor, Message, Refs, on
 from zactor.kernel.queries.inspection import degrading_warnings, early_warnings
+from zactor.replication.guards.witness import CodeIsChecked
 from zactor.replication.messages import Query
 from zactor.testing.faults import Simulated
 
@@ -104,6 +105,27 @@ class Group:
         for name in names or self.names:
             self.stage.kill(name)
         self.stage.run(3.0)
+
+    def stop(self, *names: str) -> None:
+        """Stop peers in order, as `zactor down` does."""
+        for name in names or self.names:
+            cell = self.peers.peer(name)._cell
+            cell.kernel.life.stop_now(cell, "the test wants that")
+        self.stage.run(0.5)
+        for name in names or self.names:
+            self.stage.kill(name, stay=True)
+
+    def start(self, *names: str) -> None:
+        for name in names or self.names:
+            self.stage.start(name)
+        self.stage.run(3.0)
+
+    def deploy(self, machine: type, *names: str) -> None:
+        """Give peers code that has passed the check of a deploy."""
+        for name in names or self.names:
+            self.stage.ask(name, CodeIsChecked())
+        self.machine = machine
+        self.restart(*names)
 
     def warnings(self, name: str) -> dict[str, str]:
         return early_warnings(self.peers.peer(name)._cell)

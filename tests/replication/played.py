@@ -58,6 +58,10 @@ class PlayedPeer(Actor):
         return raft.Joined(1, Members(()))
 
     @on
+    def read_index(self, message: raft.ReadIndex) -> int:
+        raise NotLeader("it does not lead", "")
+
+    @on
     def has_jumped(self, message: HasJumped) -> bool:
         return False
 

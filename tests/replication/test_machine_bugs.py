@@ -291,8 +291,7 @@ def test_a_restore_that_loses_the_state_halts_until_it_is_corrected(group_of, ki
     assert f"halted at the snapshot up to entry {index}: Mine.restore" in group.status("kv/0").trouble
     with pytest.raises(Unavailable):
         group.stage.ask("kv/0", Query(body=b"", level="eventual"))
-    group.machine = Tally
-    group.restart()
+    group.deploy(Tally)
     assert (group.do(b"1"), group.degraded()) == (b"6", [])
 
 
@@ -358,9 +357,8 @@ def test_the_digest_of_other_code_is_not_checked(group_of):
     group = group_of(Peers, Tally, count=1)
     group.do(b"5")
     group.snapshot("kv/0")
-    group.machine = tally_with(digest=lambda self: 1, restore=lambda self, parts: self.add(b"50"))
 
-    group.restart()
+    group.deploy(tally_with(digest=lambda self: 1, restore=lambda self, parts: self.add(b"50")))
 
     assert (group.do(b"1"), group.degraded()) == (b"51", [])
 
@@ -385,9 +383,9 @@ def test_a_command_that_raises_halts_the_peers_until_the_code_is_corrected(group
         with pytest.raises(Refused, match="no snapshot was taken"):
             group.snapshot(name)
     assert len(group.stage.logged("machine_halted")) == len(group.stage.logged("log_recovered")) == count
-    group.machine = tally_with(add=lambda self, body: Tally.add(self, b"100" if body == b"tea" else body))
+    corrected = tally_with(add=lambda self, body: Tally.add(self, b"100" if body == b"tea" else body))
     for name in group.names:
-        group.restart(name)
+        group.deploy(corrected, name)
     assert (group.do(b"1"), group.degraded()) == (b"107", []), "the entry is not skipped"
 
 

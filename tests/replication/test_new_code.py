@@ -9,6 +9,7 @@ from zactor import Actor, Message, Ref, Refused, on
 from zactor.replication.guards import results
 from zactor.replication.guards.lending import LOAN_NS, LendState, ReadLoan, borrow_state
 from zactor.replication.guards.results import EntryResults
+from zactor.replication.guards.witness import CodeIsChecked
 from zactor.replication.members.resizing import MayRestart, PeerStanding
 from zactor.testing.faults import Simulated
 
@@ -59,21 +60,25 @@ def settled(group: Group, name: str, *going: str) -> PeerStanding:
 @pytest.mark.parametrize("when", ["before the restart", "after the restart"])
 def test_followers_whose_code_answers_differently_serve_nobody_until_they_have_the_leaders_code(group_of, kind, when):
     group = group_of(kind, Tally)
-    group.do(b"7" if when == "before the restart" else b"1")
+    group.do(b"1")
     leader, followers = group.peers.leader(), group.followers()
+    for name in followers:
+        group.stage.ask(name, CodeIsChecked())
+    if when == "before the restart":
+        group.do(b"7")
     group.machine = OtherSum
     for name in followers:
         group.stage.allow_failures("state_differs", name)
         group.restart(name)
-    group.do(b"1" if when == "before the restart" else b"7")
+    if when == "after the restart":
+        group.do(b"7")
     group.stage.run(6.0)
 
     assert (group.degraded(), group.peers.leader(), group.query(b"")) == (followers, leader, b"8")
     assert f"differently than the code of {leader}" in settled(group, followers[0]).text
 
-    group.machine = Tally
     for name in followers:
-        group.restart(name)
+        group.deploy(Tally, name)
     assert (group.sums(), group.degraded()) == ([8, 8, 8], [])
 
 
@@ -90,7 +95,7 @@ def test_code_with_other_digests_and_equal_answers_is_only_named(group_of, kind)
 
     assert (group.degraded(), settled(group, follower).word) == ([], "yes")
     assert f" in {follower}" in group.warnings(group.peers.leader())["code_differs"]
-    group.restart()
+    group.deploy(OtherForm)
     assert [group.warnings(name) for name in group.names] == [{}, {}, {}]
 
 

@@ -34,6 +34,7 @@ from zactor.replication.guards.digests import Digests
 from zactor.replication.guards.fingerprints import MachineCode
 from zactor.replication.guards.lending import StateLender
 from zactor.replication.guards.state_health import MachineHealth
+from zactor.replication.guards.witness import CodeIsProven, Witness
 from zactor.replication.log.diskspace import DiskSpace
 from zactor.replication.log.logfiles import LogFiles
 from zactor.replication.log.saving import Saving
@@ -46,6 +47,7 @@ from zactor.replication.members.roster import Roster
 from zactor.replication.protocols import Core, CoreActions
 from zactor.replication.requests.defining import Definer
 from zactor.replication.requests.service import Service
+from zactor.replication.statemachine import Adapter
 
 if TYPE_CHECKING:
     from zactor.kernel.cell import Cell
@@ -71,6 +73,7 @@ class MemberParts:
     log_service: Service  # proposes and applies the commands of clients, and answers their reads
     digests: Digests  # compares the state with that of the peers, and with its snapshot
     machine_health: MachineHealth  # says whether the state can be trusted
+    witness: Witness  # keeps edited code from changing what earlier commands have done
     laggards: Laggards  # knows which peers stay behind
     snapshotter: Snapshots[Any]  # takes, sends and installs snapshots
     definer: Definer  # puts a new version or new settings of a typed machine in force
@@ -122,6 +125,7 @@ class MemberParts:
         self.log_service = service
         self.digests = Digests(member, cell, service, self.roster, self.code_of)
         self.machine_health = MachineHealth(member, service.sessions.guard, service.bug_log, self.digests, files)
+        self.witness = Witness(member, service, self.digests, self.machine_health)
         self.laggards = Laggards()
         self.snapshotter = self.snapshotter_class(
             member, cell, files, self._cutting, self.roster, self.digests, self.laggards
@@ -155,6 +159,7 @@ class MemberParts:
             self.log_files,
             self.machine_health,
             self.group_health,
+            self.witness,
         )
         self.core_timer.use_log(self.log_service, self.snapshotter, founding)
         founding.use_log(self.log_files, guard, self.log_service)
@@ -164,11 +169,28 @@ class MemberParts:
         self.log_files.forget()
         self._begin_log(self._member.service())
         self.use_founding(self.founding)
+        if self.digests.source:
+            self._member.after(0.0, CodeIsProven())
 
     def use_core(self, core: Core, actions: CoreActions[Any]) -> None:
         """Give the member its core. From now on the member has a group."""
         self._member._core = core
         self.actions = actions
+
+    async def stop(self) -> None:
+        """At the stop of a member with a user's machine: take the last snapshot of a typed one, and testify.
+
+        A state that may be wrong gets no snapshot, and neither does one amid a deploy: the former code can still set it
+        right. Only a state that new code will build again without a deploy's check needs a seal.
+        """
+        digests = self.digests
+        is_mixed = any(each.code not in (0, digests.code) for each in digests.comparison.others.values())
+        has_news = bool(self.log_service.results.checksums)
+        number = self.log_files.snapshot_number
+        if isinstance(self._member.hosted, Adapter) and has_news and not is_mixed and not self.machine_health.state:
+            await self.snapshotter.take_last()
+        is_built_again = has_news and number == self.log_files.snapshot_number
+        await self.witness.testify(is_sealed=is_built_again and not is_mixed and not self.witness.is_checked)
 
     def lags(self) -> dict[str, int]:
         """At the leader: return how many committed entries each node lacks."""

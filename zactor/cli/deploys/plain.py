@@ -46,7 +46,8 @@ def change_running(
     planned: list[NodeChange] = []
     with command.alone(), kept_code.viewing(wanted.present and wanted.present.code):
         up = plan_up(command, wanted, lambda each: apply.preview(each, home, lock, timeout_s, consent))
-        check_up(command, wanted, up, consent, may_erase=may_erase)
+        if change := check_up(command, wanted, up, consent, may_erase=may_erase):
+            change.announce()
         code = wanted.present.id if wanted.present is not None and command.has_releases else None
         reloaded = {each.node for each in up.reloads}
         homes = [each.name for each in up.topology.processes_with(reloaded)]

@@ -24,6 +24,7 @@ from zactor.replication.guards.fingerprints import fingerprint
 from zactor.replication.guards.lending import LentState, borrow_state
 from zactor.replication.guards.machine_guard import BUGS, MachineBug, class_of_machine
 from zactor.replication.guards.results import EntryResults
+from zactor.replication.guards.witness import CodeIsChecked
 from zactor.replication.member import ServingMember
 from zactor.replication.members.resizing import MayRestart, PeerStanding
 from zactor.replication.requests.batches import decode_batch
@@ -42,10 +43,11 @@ class _NotTried(Exception):
 
 def check_machines(
     home: Home, running: Topology, wanted: Topology, names: list[str], stopped: Collection[str], timeout_s: float
-) -> list[str]:
+) -> tuple[list[str], list[str]]:
     """Try the code in view for the peers `names`. The `stopped` nodes are not asked.
 
-    Return a warning for each node that cannot be tried. Raises `Refused`.
+    Return the running peers whose new code has passed, and a warning for each node that cannot be tried. Raises
+    `Refused`.
     """
     try:
         return apart(_check_nodes, home, running, wanted, names, stopped, timeout_s)
@@ -55,9 +57,10 @@ def check_machines(
 
 def _check_nodes(
     home: Home, running: Topology, wanted: Topology, names: list[str], stopped: Collection[str], timeout_s: float
-) -> list[str]:
+) -> tuple[list[str], list[str]]:
     kinds = import_code(wanted, names)
     one_of_each_node = {each.node: (process, each) for process in wanted.cut_to(names) for each in process.instances}
+    passed = []
     warnings = []
     for name, (process, instance) in one_of_each_node.items():
         kind = kinds[instance.name]
@@ -71,11 +74,21 @@ def _check_nodes(
             with within(process.environment):
                 running_peers = [each for each in peers if each.name not in stopped]
                 asked = [each for each in running_peers if each.name in names] or running_peers
-                for peer, state in asyncio.run(_borrow(home, asked, instance, trial.code(), timeout_s)).items():
+                states = asyncio.run(_borrow(home, asked, instance, trial.code(), timeout_s))
+                for peer, state in states.items():
                     trial.run(peer, state)
+                passed += [each.name for each in asked if states]
         except _NotTried as reason:
             warnings.append(f"the new code of {name} was not tried on its state, since {reason}")
-    return warnings
+    return passed, warnings
+
+
+async def announce(home: Home, passed: list[str]) -> None:
+    """Tell peers that their next code has passed. One that does not hear this checks the code itself at its start."""
+    async with TopologyClient(home) as client:
+        await client.reach(passed)
+        asks = [client.ask(client.ref(name), CodeIsChecked(), client.answer_s(AWAY_S)) for name in passed]
+        await asyncio.gather(*asks, return_exceptions=True)
 
 
 async def _borrow(

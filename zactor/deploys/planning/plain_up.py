@@ -51,10 +51,12 @@ def plan_up(command: ReleaseCommand, wanted: WantedRelease, preview: Callable[[T
     return UpPlan(topology, plan, survey, *new_code(survey, topology))
 
 
-def check_up(command: ReleaseCommand, wanted: WantedRelease, up: UpPlan, consent: Consent, *, may_erase: bool) -> None:
-    """Raise `Refused` if the nodes that start would lose messages, or cannot load their stored state."""
+def check_up(
+    command: ReleaseCommand, wanted: WantedRelease, up: UpPlan, consent: Consent, *, may_erase: bool
+) -> PlannedChange | None:
+    """Return the checked change, if any. Raises `Refused` if nodes would lose messages, or cannot load their state."""
     if not up.changes:
-        return
+        return None
     warn_after_return(command.store, wanted, command.say)
     codes = {process.code for process in wanted.topology.processes}
     with_old_code = [each for each in up.topology.processes if each.code and each.code not in codes]
@@ -63,4 +65,6 @@ def check_up(command: ReleaseCommand, wanted: WantedRelease, up: UpPlan, consent
     loading.update(each.node for each in up.reloads)
     running = command.running() or up.topology
     after = replace(wanted, topology=up.topology)
-    PlannedChange(UP, command, running, after, up.survey, up.changes, loading, consent, may_erase=may_erase).check()
+    change = PlannedChange(UP, command, running, after, up.survey, up.changes, loading, consent, may_erase=may_erase)
+    change.check()
+    return change

@@ -6,6 +6,7 @@ in a `PlannedChange`, and all checks run for all of them. Each finding refuses e
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
@@ -77,6 +78,7 @@ class PlannedChange:
     _old: dict[str, KindInterface] = field(default_factory=dict)
     _new: NewCode = field(default_factory=lambda: NewCode({}, {}))
     _steps: list[DeployStep] = field(default_factory=list)
+    _passed_peers: list[str] = field(default_factory=list)
 
     def check(self) -> None:
         """Check the code, its messages and the stored state, and find the steps. Raises `Refused`."""
@@ -88,6 +90,13 @@ class PlannedChange:
         if self.part.is_whole:
             self.wanted.check_unchanged()
 
+    def announce(self) -> None:
+        """Tell the peers of groups that their next code has passed the check. `carry_out` begins with this."""
+        if self._passed_peers:
+            from zactor.deploys.checks.machine_check import announce  # slow to import
+
+            asyncio.run(announce(self.command.home, self._passed_peers))
+
     def carry_out(
         self,
         take: Callable[[DeployStep], RequestOutcome],
@@ -95,6 +104,7 @@ class PlannedChange:
         show: Callable[[RequestOutcome], None],
     ) -> None:
         """Take one step after the other until one halts the change. Show each outcome, and add it to `outcome`."""
+        self.announce()
         running = self.running
         for step in self._steps:
             taken = self._wait_for_outboxes(running, step)
@@ -198,11 +208,14 @@ class PlannedChange:
             return
         from zactor.deploys.checks.machine_check import check_machines  # slow to import
 
-        home = self.command.home
+        command = self.command
+        stopped = self.survey.stopped
         for topology in self.wanted.by_code(names):
             own = sorted(topology.homes().keys() & names)
-            for line in check_machines(home, self.running, topology, own, self.survey.stopped, self.command.timeout_s):
-                self.command.say(line)
+            passed, warnings = check_machines(command.home, self.running, topology, own, stopped, command.timeout_s)
+            self._passed_peers += passed
+            for line in warnings:
+                command.say(line)
 
     def _answering(self, names: set[str]) -> set[str]:
         """Return the instances that must show their state, since all processes of their node answer."""

@@ -69,7 +69,7 @@ class MachineBugLog:
         if bug.method == "apply" and not bug.trace:
             does = "answers each entry with bytes, if only with a refusal"
         group = without_number(self._member.own_name)
-        return f"correct the code so that {bug.method} {does}; then call: zactor restart {group}"
+        return f"correct the code so that {bug.method} {bug.correction or does}; then call: zactor restart {group}"
 
     @property
     def trouble(self) -> str:

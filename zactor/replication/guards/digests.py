@@ -61,9 +61,9 @@ REPEAT_LOOKS = 8
 class Digests:
     """Takes, exchanges and judges the digests of one member.
 
-    `code` is the mark of the machine's code, or 0 without a machine. `too_slow` says why no more digests are taken.
-    `untold` has the peers whose next heartbeat or reply should carry the reports. Others only read these fields, and
-    pass the reports of peers to `comparison.hear`.
+    `code` is the mark of the machine's code, or 0 without a machine. `source` is that of a user's own files, or 0.
+    `too_slow` says why no more digests are taken. `untold` has the peers whose next heartbeat or reply should carry the
+    reports. Others only read these fields, and pass the reports of peers to `comparison.hear`.
 
     Create this before the machine loads a snapshot or applies an entry: it times the digest of the empty machine.
     """
@@ -101,6 +101,7 @@ class Digests:
         _, wanted = machine.definition_marks() if isinstance(machine, Adapter) else (0, 0)
         self.comparison = Comparison(member.own_name, 0 if code is None else self._recorded(code.mark), wanted)
         self.code = self.comparison.own.code
+        self.source = 0 if code is None or code.is_shipped else self._recorded(code.source)
         if self._is_on:
             self._time_empty_machine()
             self._guard.check_restores_by(self._check_restored)
@@ -254,7 +255,7 @@ class Digests:
         restored = self._measure()
         if seal is None or restored is None or seal.code != restored.code or seal.digest == restored.digest:
             return
-        if seal.fingerprint is not None and seal.fingerprint == restored.fingerprint:
+        if seal.is_of_same_state(restored):
             self.comparison.give_up()
             self._log_unstable("a restored state has the saved attributes, and another digest")
             return

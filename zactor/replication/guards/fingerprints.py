@@ -28,10 +28,14 @@ _CODE = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleType)
 
 
 class MachineCode(NamedTuple):
-    """The `mark` of a machine's code. A machine that `is_shipped` with zactor has a stable and quick digest."""
+    """The `mark` of a machine's code. A machine that `is_shipped` with zactor has a stable and quick digest.
+
+    `source` marks only the user's own files, so an upgrade of zactor or of a library leaves it as it is.
+    """
 
     mark: int
     is_shipped: bool
+    source: int = 0
 
 
 def fingerprint(machine: object) -> int | None:

@@ -58,6 +58,9 @@ _LARGEST_PRIME = _DIGESTS - 59
 class MachineBug(Exception):
     """A `method` of a state machine has raised, or has returned the wrong thing. `trace` has the traceback, if any."""
 
+    correction = ""
+    """What the corrected method has to do, if the name of the method does not tell that."""
+
     def __init__(self, machine: object, method: str, finding: str, trace: str = "") -> None:
         super().__init__(f"{class_of_machine(machine).__name__}.{method} {finding}")
         self.method = method
@@ -74,6 +77,10 @@ class Seal(msgspec.Struct, frozen=True, array_like=True):
     code: int
     digest: int
     fingerprint: int | None = None
+
+    def is_of_same_state(self, other: Seal) -> bool:
+        """Return whether the digests or the attributes are equal. A digest may be unstable, or of other code."""
+        return self.digest == other.digest or (self.fingerprint is not None and self.fingerprint == other.fingerprint)
 
 
 BugListener: TypeAlias = Callable[[MachineBug, bool], None]
@@ -117,6 +124,8 @@ class MachineGuard:
         self.machine = cast("_FullMachine", machine)
         self.halt: MachineBug | None = None
         self.distrust = ""
+        self.unproven = ""
+        """Why new code may have made a wrong state, which no snapshot may then keep (`witness.py`)."""
         self.is_outvoted = False
         """A majority has another state. Like a halt, that keeps the member from leading."""
         self.bugs: dict[str, MachineBug] = {}

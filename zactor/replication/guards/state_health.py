@@ -54,6 +54,11 @@ class MachineHealth:
         self._digests.comparison.difference = difference
         self._take_verdict()
 
+    def set_unproven(self, because: str) -> None:
+        """Distrust the state of new code for this reason, or with "" no longer."""
+        self._guard.unproven = because
+        self._take_verdict()
+
     @property
     def is_recalled(self) -> bool:
         """Whether no comparison has found the difference again since the start."""
@@ -89,7 +94,7 @@ class MachineHealth:
         elif difference is None and self._difference is not None:
             log.info("state_differs_no_more", because="its digest is that of most peers, or none can be compared")
         self._difference = difference
-        self._guard.distrust = "" if difference is None else self._describe(difference)
+        self._guard.distrust = self._guard.unproven if difference is None else self._describe(difference)
         self._guard.is_outvoted = difference is not None and not difference.is_tie
 
     @property

@@ -325,6 +325,8 @@ class Snapshots(Generic[H]):
         sessions = self._actor.sessions
         if sessions.guard.halt is not None:
             raise sessions.guard.halt
+        if sessions.guard.unproven:
+            raise MachineBug(sessions.machine, "snapshot", f"has to wait, since {sessions.guard.unproven}")
         seal = self._digests.seal(is_asked_for=self._is_asked_for)
         is_at_once = sessions.guard.freezes
         self.is_reading = not is_at_once

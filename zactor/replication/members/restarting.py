@@ -20,6 +20,7 @@ from zactor.replication.consensus.health import GroupHealth
 from zactor.replication.guards.digests import Digests
 from zactor.replication.guards.results import EntryResults, ReadResults
 from zactor.replication.guards.state_health import GrowingLog, MachineHealth
+from zactor.replication.guards.witness import Witness
 from zactor.replication.members.bootstrap import LOOK_S
 from zactor.replication.members.regrouping import SILENT_TIMEOUTS
 from zactor.replication.members.resizing import PeerStanding
@@ -63,6 +64,7 @@ class RestartReadiness:
     _files: GrowingLog
     _machine_health: MachineHealth
     _group_health: GroupHealth
+    _witness: Witness
 
     _is_following: bool = False  # a `FollowLeader` is on its way, or `follow` runs
     _caught_up: tuple[str, int] = ("", 0)  # with which leader, and until when that counts
@@ -150,10 +152,11 @@ class RestartReadiness:
         return 0 if report is None else report.code
 
     def look(self) -> None:
-        """Twice a second: compare the new results, if the leader may run other code."""
+        """Twice a second: compare the new results, if the leader may run other code. After a start, catch up."""
         is_reported = self._leader in self._digests.comparison.others
         is_other = is_reported and self._leader_code not in (self._digests.code, self._code_without_results)
-        if is_other and self._service.results.end > max(self._uncompared, self._service.results.first):
+        has_news = self._service.results.end > max(self._uncompared, self._service.results.first)
+        if (is_other and has_news) or self._witness.is_behind:
             self._begin_following()
 
     def _begin_following(self) -> None:
@@ -174,6 +177,7 @@ class RestartReadiness:
             has_reached = member.applied_index >= wanted
             await self._compare_with(leader)
             if has_reached:
+                self._witness.on_caught_up()
                 self._caught_up = leader.name, member.now_ns() + CAUGHT_UP_NS
         self._is_following = False
 

@@ -44,6 +44,8 @@ OVERLAP = 2
 With 1, puts are 7 to 9 % slower.
 """
 
+NO_INDEX = 1 << 63
+
 
 class Service:
     """Proposes and applies the commands of one member.
@@ -80,6 +82,8 @@ class Service:
         self.results = EntryResults()
         self._on_period: Callable[[int, int], int] = lambda _index, _time_ns: NEVER_NS
         self._period_ns = NEVER_NS  # the log's time at which the next period begins
+        self._on_awaited: Callable[[int], None] = lambda _index: None
+        self._awaited_index = NO_INDEX
         self.is_serving = False
         self.leadership: object | None = None
         """The leadership of the core under which the service last began."""
@@ -116,6 +120,18 @@ class Service:
         self._on_period = on_period
         self._period_ns = 0
 
+    def call_at(self, index: int, on_awaited: Callable[[int], None]) -> None:
+        """Call `on_awaited` once, when an entry or a snapshot has brought the state to `index` or beyond.
+
+        The function gets the index of the state. After an entry it may raise `MachineBug`.
+        """
+        self._on_awaited = on_awaited
+        self._awaited_index = index
+
+    def _call_awaiting(self, index: int) -> None:
+        self._awaited_index = NO_INDEX
+        self._on_awaited(index)
+
     def snapshot_by(self, take_snapshot: Callable[..., None]) -> None:
         """Call `take_snapshot` when an applied entry must not stay in the log. Set this before the first entry."""
         self._take_snapshot = take_snapshot
@@ -140,6 +156,8 @@ class Service:
         self._clock = LogClock(time_ns)
         self._note_progress(index)
         self._guard.events()  # the events of loading are no news
+        if index >= self._awaited_index and self._guard.halt is None:
+            self._call_awaiting(index)
 
     def install(self, head: InstalledHead, parts: Iterator[bytes], restore: Callable[[Iterator[bytes]], None]) -> None:
         """Give `restore` the leader's snapshot, which has replaced the log. If that fails, the machine halts."""
@@ -165,6 +183,8 @@ class Service:
         self._note_progress(head.index)
         self._guard.events()  # the events of loading are no news
         self.reads.restart()
+        if head.index >= self._awaited_index and self._guard.halt is None:
+            self._call_awaiting(head.index)
 
     # --- before the jump, after a restore or a recovery
     def has_jumped_for(self, floor: int) -> bool:
@@ -326,13 +346,15 @@ class Service:
         jumped_for = self.sessions.jumped_for
         try:
             answers, following = self.sessions.apply(self.applied + 1, time_ns, batch.records, behind_ns)
+            self.results.add(index, answers)
+            if index >= self._awaited_index:
+                self._call_awaiting(index)
         except MachineBug as bug:
             self.bug_log.on_halt(bug, index, batch.records)
             # The entry is committed, and corrected code will apply it.
             self.replica.refuse(changes or (), Deposed(f"{self._actor.own_name}: {self.bug_log.trouble}"))
             return
         self.applied = following - 1
-        self.results.add(index, answers)
         if self.is_before_jump or self.sessions.jumped_for != jumped_for:
             self._note_progress(index, batch.records)
         if changes is not None:

@@ -88,6 +88,7 @@ def code_of(kind: type) -> MachineCode:
     The imports of an installed library are not followed, unless the machine itself is in that library.
     """
     checksums: dict[str, int] = {}
+    own: list[int] = []
     waiting = [(_file_of(each), each.__module__) for each in kind.__mro__]
     own_packages = {module.partition(".")[0] for _, module in waiting}
     while waiting and len(checksums) < FILES_MAX:
@@ -98,9 +99,14 @@ def code_of(kind: type) -> MachineCode:
         # The file may have been edited since its import.
         checksums[file] = loaded_code.checksums.get(module) or loaded_code.checksum_of(file) or 0
         if package in own_packages or "-packages" not in file:
+            own.append(checksums[file])
             waiting += _imports_of(file)
-    marked = blake2b(ascii((VERSION, kind.__qualname__, sorted(checksums.values()))).encode(), digest_size=7)
-    return MachineCode(int.from_bytes(marked.digest(), "big"), _file_of(kind).startswith(_OWN_FOLDERS))
+    mark = _mark_of(VERSION, kind.__qualname__, sorted(checksums.values()))
+    return MachineCode(mark, _file_of(kind).startswith(_OWN_FOLDERS), _mark_of(kind.__qualname__, sorted(own)))
+
+
+def _mark_of(*values: object) -> int:
+    return int.from_bytes(blake2b(ascii(values).encode(), digest_size=7).digest(), "big")
 
 
 def _file_of(kind: type) -> str:
