@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -89,7 +90,7 @@ class Witness:
         if found.results is not None:
             self._health.set_unproven("its new code has not yet applied the log as the former code did")
             self._is_comparing = True
-            self._service.call_at(found.results.end - 1, self._compare)
+            self._service.call_at(found.results.end - 1, partial(self._compare, found.results, found.seal))
         elif not await self._do_peers_run():
             raise UserError(
                 f"the code of {class_of_machine(self._service.machine).__name__} has changed since this peer crashed "
@@ -119,17 +120,15 @@ class Witness:
         if not self._is_comparing and self._found != Applied(self._digests.source):
             await self.take_over()
 
-    def _compare(self, index: int) -> None:
+    def _compare(self, results: EntryResults, former: Seal | None, index: int) -> None:
         """Raise `MachineBug` unless this code has done as the former one. A snapshot has no results."""
-        found = self._found
-        assert found is not None and found.results is not None, "only results make code unproven"
         own = self._service.results
         finding = ""
-        if (first := own.first_difference(found.results)) is not None:
+        if (first := own.first_difference(results)) is not None:
             finding = f"gives other answers to entry {first}"
-        elif found.seal and own.checksums and index == found.results.end - 1:
+        elif former and own.checksums and index == results.end - 1:
             seal = self._digests.seal(is_asked_for=True)
-            if seal is not None and not seal.is_of_same_state(found.seal):
+            if seal is not None and not seal.is_of_same_state(former):
                 finding = "reaches another state from the log"
         if finding:
             guard = self._service.sessions.guard
