@@ -181,7 +181,10 @@ PLACES = {
         "bootstrap doubts followed identity lineage lineage_guard membership regrouping resizing restarting"
     ),
     ("zactor.replication", "zactor.replication.clients"): "client",
-    ("zactor.replication", "zactor.replication.guards"): "comparing fingerprints lending machine_guard results",
+    (
+        "zactor.replication",
+        "zactor.replication.guards",
+    ): "comparing fingerprints lending machine_guard proofs results witness",
     ("zactor.replication", "zactor.replication.consensus"): "coretimer election_log health inflight laggards peering",
     ("zactor.replication", "zactor.replication"): "driver member messages statemachine",
     ("zactor.replication", "zactor.replication.log"): (

@@ -242,8 +242,8 @@ def test_a_machine_of_bytes_that_is_edited_while_the_group_is_down_must_apply_it
         project.zactor("down")
 
         project.edit("meter.py", "+= int", "-= int")
-        project.zactor("up -d", None)
-        until(lambda: "reaches another state from the log" in project.zactor("ps", None).out)
+        project.zactor("up -d")
+        until(lambda: "has halted" in project.zactor("ps", None).out)
 
         project.edit("meter.py", "-= int", "+= int", "first", "second")
         project.zactor("up --code")
@@ -263,11 +263,40 @@ def test_a_restored_group_takes_edited_code_only_after_the_former_code(kind: str
         project.zactor("restore backup --yes")
 
         project.edit("meter.py", "self.count += amount", "self.count += 2 * amount")
-        assert "since this peer crashed or was saved" in project.zactor("up -d", 1).err
+        project.zactor("up -d")
+        until(lambda: "has halted" in project.zactor("ps", None).out)
 
-        project.zactor("up --accepted -d")
+        project.zactor("up --back")
         assert "gives other answers to entry" in refused(project, "up --code")
         assert project.ask("meter add amount=1") == 2
+
+
+def test_a_deploy_restarts_a_peer_for_a_module_that_no_command_has_imported_yet() -> None:
+    files = {"meter.py": METER + "\ndef report():\n    import helper\n", "helper.py": "LIMIT = 1\n"}
+    with project_with("meter", files) as project:
+        project.write({"topology.yaml": topology_of(project, "alone")})
+        project.zactor("up -d")
+        submit(project, b"3")
+        project.edit("helper.py", "1", "2")
+
+        assert "new code in helper.py" in project.zactor("up --code").out
+        project.zactor("kill meter")
+
+        assert submit(project) == b"first 3"
+
+
+def test_a_deploy_gives_the_state_of_a_stopped_peer_another_form() -> None:
+    with running("raft") as project:
+        submit(project, b"3")
+        project.zactor("stop meter/2")
+        project.edit(
+            "meter.py", "self.count = 0", "self.count = self.more = 0", "return self.count", "return -self.count"
+        )
+
+        project.zactor("up --code")
+        project.zactor("start meter/2", None)
+
+        until(lambda: "WARNING" not in project.zactor("ps", None).out)
 
 
 @pytest.mark.parametrize("kind", ["alone", "hosts"])

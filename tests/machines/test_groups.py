@@ -26,10 +26,12 @@ from zactor.judges import History
 from zactor.judges.judge import judge_named, model_named
 from zactor.kernel.queries.inspection import early_warnings
 from zactor.replication import LogFiles
+from zactor.replication.guards.machine_guard import MachineBug
 from zactor.replication.guards.witness import CodeIsChecked
 from zactor.replication.log.snapshot_transfer import Snapshots
 from zactor.storage.disk import Disk
 from zactor.testing.faults import Simulated
+from zactor.topology.plugins.machines import code_of
 
 PROTOCOLS = ["raft", "paxos", "roles"]
 each_protocol = pytest.mark.parametrize("protocol", PROTOCOLS)
@@ -199,6 +201,22 @@ def test_a_stop_repeats_the_step_of_a_snapshot_that_it_interrupts(simulated, gro
     assert len(simulated.logged("snapshot_taken", "store/0")) == 2  # the first one has the first definition
 
 
+@each_protocol
+def test_a_new_version_after_a_crash_of_all_peers_leaves_the_former_one_a_way_on(simulated, group_of, protocol):
+    simulated.allow_failures(MachineBug)
+    group = group_of(protocol)
+    group.ask(StoreV1.append("a", "1"))
+
+    for kind, warnings in ((StoreV2, ["machine_halted"]), (StoreV1, [])):
+        group.code = dict.fromkeys(group.names, kind)
+        for name in group.names:
+            simulated.kill(name)
+        simulated.run(5.0)
+        assert [list(group.warnings(name)) for name in group.names] == [warnings] * 3
+
+    assert group.ask(StoreV1.get("a")) == "1"
+
+
 def test_a_peer_says_when_its_code_has_waited_for_long(simulated, group_of):
     group = group_of("raft")
     group.ask(StoreV1.append("a", "1"))
@@ -289,7 +307,7 @@ def upgrade_under_faults(patch, protocol, seed):
             stage.actor(name).history = history
             stage.tell(name, Clerk.work(stage.actor(name).now_ns() + 40 * 10**9))
         for name in group.names:
-            stage.ask(name, CodeIsChecked())
+            stage.ask(name, CodeIsChecked(source=code_of(StoreV2).source))
         stage.trouble(20.0, "pause", "partition", "cut", "slow", "slow_disk", "step")
         for name in stage.rng.sample(group.names, 3) + stage.rng.sample(group.names, 3):
             stage.run(1.0 + stage.rng.random() * 3)

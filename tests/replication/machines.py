@@ -17,6 +17,7 @@ from zactor.kernel.queries.inspection import degrading_warnings, early_warnings
 from zactor.replication.guards.witness import CodeIsChecked
 from zactor.replication.messages import Query
 from zactor.testing.faults import Simulated
+from zactor.topology.plugins.machines import code_of
 
 both = pytest.mark.parametrize("kind", [Peers, PaxosPeers], ids=["raft", "paxos"])
 
@@ -122,10 +123,13 @@ class Group:
 
     def deploy(self, machine: type, *names: str) -> None:
         """Give peers code that has passed the check of a deploy."""
-        for name in names or self.names:
-            self.stage.ask(name, CodeIsChecked())
+        self.announce(machine, *names)
         self.machine = machine
         self.restart(*names)
+
+    def announce(self, machine: type, *names: str) -> None:
+        for name in names or self.names:
+            self.stage.ask(name, CodeIsChecked(source=code_of(machine).source))
 
     def warnings(self, name: str) -> dict[str, str]:
         return early_warnings(self.peers.peer(name)._cell)

@@ -5,17 +5,18 @@ from __future__ import annotations
 import pytest
 
 from tests.replication.machines import Group, Tally, both
-from zactor import Refused, UserError
+from zactor import Refused
 from zactor.message import encode
 from zactor.replication.guards.lending import LendState
 from zactor.replication.guards.machine_guard import MachineBug, Seal
 from zactor.replication.guards.results import EntryResults
 from zactor.replication.guards.witness import APPLIED_BY, Applied
 from zactor.replication.messages import Query, Unavailable
-from zactor.storage.journal import record
 from zactor.topology.plugins import machines
 
 pytestmark = pytest.mark.costly
+
+CRASHED = "since the peers crashed"
 
 counts = pytest.mark.parametrize("count", [1, 3])
 
@@ -63,28 +64,22 @@ def crash(group, *names):
         group.stage.kill(name, stay=True)
 
 
-def assert_refused(group, *names):
-    group.stage.allow_failures(UserError)
-    group.start(*names)
-    group.stage.run(2.0)
-    for name in names or group.names:
-        assert "since this peer crashed" in group.stage.logged("handler_failed", name)[-1]["error"]
-        group.stage.launcher.stop(name)
-
-
-def assert_halted(group, finding):
+def assert_halted(group, finding, *names):
+    """Start peers. All of them halt, and at least one names the finding."""
     group.stage.allow_failures(MachineBug)
-    group.start()
-    for name in group.names:
-        assert finding in group.status(name).trouble
+    group.start(*names)
+    assert set(group.degraded()) >= set(names or group.names)
+    assert any(finding in group.status(name).trouble for name in group.names)
+    for name in names or group.names:
         with pytest.raises(Unavailable):
             group.stage.ask(name, Query(body=b"", level="eventual"))
 
 
-def assert_former_code_goes_on(group):
+def assert_former_code_goes_on(group, total=b"4"):
+    group.stop()
     group.machine = Tally
     group.start()
-    assert (group.do(b"1"), group.degraded()) == (b"4", [])
+    assert (group.do(b"1"), group.degraded()) == (total, [])
 
 
 @both
@@ -94,7 +89,7 @@ def test_after_a_crash_only_the_former_code_starts(group_of, kind, count):
     crash(group)
     group.machine = Tenfold
 
-    assert_refused(group)
+    assert_halted(group, CRASHED)
 
     assert_former_code_goes_on(group)
 
@@ -111,7 +106,6 @@ def test_after_a_stop_code_halts_that_makes_something_else_of_the_log(group_of, 
     group.stop()
     assert_halted(group, finding)
 
-    group.stop()
     assert_former_code_goes_on(group)
 
 
@@ -127,7 +121,7 @@ def test_after_a_stop_code_that_does_the_same_takes_the_log_over(group_of, kind,
     assert (group.do(b"1"), group.degraded()) == (b"4", [])
     crash(group)
     group.machine = Tally
-    assert_refused(group)
+    assert_halted(group, CRASHED)
 
 
 @both
@@ -169,7 +163,7 @@ def test_crashed_peers_cannot_outvote_the_one_that_runs(group_of, kind):
     crash(group, "kv/0", "kv/1")
     group.machine = Tenfold
 
-    assert_refused(group, "kv/0", "kv/1")
+    assert_halted(group, CRASHED, "kv/0", "kv/1")
 
 
 @both
@@ -181,10 +175,7 @@ def test_a_start_that_applies_nothing_does_not_clear_the_way(group_of, kind, has
     group.stop("kv/0")
     group.machine = Tenfold
 
-    if has_crashed:
-        assert_refused(group)
-    else:
-        assert_halted(group, "gives other answers")
+    assert_halted(group, CRASHED if has_crashed else "gives other answers")
 
 
 @both
@@ -229,6 +220,98 @@ def test_unproven_code_answers_nobody_and_writes_no_snapshot(group_of, kind):
 
 
 @both
+@pytest.mark.parametrize("machine", [Tenfold, Hiding])
+def test_a_peer_that_stopped_before_the_commands_does_not_serve_what_the_others_refute(group_of, kind, machine):
+    group = group_of(kind)
+    for name in group.names:
+        group.snapshot(name)
+    early, *others = [*group.followers(), group.peers.leader()]
+    group.stop(early)
+    group.do(b"2")
+    group.stage.run(0.5)
+    group.stop(*others)
+    group.machine = machine
+
+    assert_halted(group, "than the former code did")
+
+    assert_former_code_goes_on(group, b"6")
+
+
+@both
+@pytest.mark.parametrize(("machine", "is_in_a_snapshot"), [(Tenfold, False), (Hiding, False), (Tenfold, True)])
+def test_a_command_that_only_the_leader_has_applied_keeps_its_effect(group_of, kind, machine, is_in_a_snapshot):
+    group = group_of(kind)
+    for name in group.names:
+        group.snapshot(name)
+    leader, followers = group.peers.leader(), group.followers()
+    group.peers.begin(b"2")
+    group.stage.until(lambda: group.hosted(leader).sum == 5)
+    group.stage.partition(leader, *followers)
+    if is_in_a_snapshot:  # as a typed machine has it after its stop
+        group.snapshot(leader)
+    assert [group.hosted(name).sum for name in followers] == [3, 3]
+    group.stop()
+    group.stage.heal()
+    group.machine = machine
+    group.stage.allow_failures(MachineBug)
+
+    group.start()
+
+    assert set(group.degraded()) >= set(followers)
+    assert_former_code_goes_on(group, b"6")
+
+
+@both
+def test_a_stopped_peer_takes_the_other_form_of_a_deploy(group_of, kind):
+    group = group_of(kind)
+    late, *others = [*group.followers(), group.peers.leader()]
+    group.stop(late)
+    group.announce(OtherForm, *others)
+    group.machine = OtherForm
+
+    group.start(late)
+
+    assert (group.degraded(), group.stage.ask(late, Query(body=b"", level="eventual"))) == ([], b"3")
+
+
+@both
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_a_deploy_that_was_given_up_admits_no_other_code(group_of, kind, has_crashed):
+    group = group_of(kind)
+    group.announce(OtherForm)
+    crash(group) if has_crashed else group.stop()
+    group.machine = Hiding
+
+    assert_halted(group, CRASHED if has_crashed else "reaches another state")
+
+
+@both
+def test_a_crashed_and_a_stopped_peer_take_code_that_does_the_same(group_of, kind):
+    group = group_of(kind, 2)
+    crash(group, "kv/0")
+    group.stop("kv/1")
+    group.machine = Reworded
+
+    group.start()
+
+    assert (group.do(b"1"), group.degraded()) == (b"4", [])
+
+
+@both
+def test_changed_code_waits_a_while_for_an_absent_peer(group_of, kind):
+    group = group_of(kind)
+    group.stop()
+    group.machine = Reworded
+
+    group.start("kv/0", "kv/1")
+    with pytest.raises(Unavailable, match="not yet known"):
+        group.stage.ask("kv/0", Query(body=b"", level="eventual"))
+    group.stage.run(5.0)
+
+    assert group.stage.ask("kv/0", Query(body=b"", level="eventual")) == b"3"
+
+
+@both
 def test_the_leaders_snapshot_ends_the_comparison(group_of, kind):
     group = group_of(kind, snapshot_bytes=500, keep_bytes=0)
     late = group.followers()[0]
@@ -264,6 +347,6 @@ def test_an_upgrade_of_zactor_leaves_the_mark_of_the_source(monkeypatch):
 
 def test_the_file_keeps_its_form():
 
-    applied = Applied(7, EntryResults(3, bytearray(b"abcd")), Seal(1, 2, 3))
+    applied = Applied(7, EntryResults(3, bytearray(b"abcd")), has_stopped=True, seal=Seal(1, 2, 3), checked=(8,))
 
-    assert record(encode(applied)).hex() == "0e00000000000000ea89cbf493079203c4046162636493010203"
+    assert encode(applied).hex() == "95079203c40461626364c3930102039108"

@@ -9,7 +9,6 @@ from zactor import Actor, Message, Ref, Refused, on
 from zactor.replication.guards import results
 from zactor.replication.guards.lending import LOAN_NS, LendState, ReadLoan, borrow_state
 from zactor.replication.guards.results import EntryResults
-from zactor.replication.guards.witness import CodeIsChecked
 from zactor.replication.members.resizing import MayRestart, PeerStanding
 from zactor.testing.faults import Simulated
 
@@ -62,8 +61,7 @@ def test_followers_whose_code_answers_differently_serve_nobody_until_they_have_t
     group = group_of(kind, Tally)
     group.do(b"1")
     leader, followers = group.peers.leader(), group.followers()
-    for name in followers:
-        group.stage.ask(name, CodeIsChecked())
+    group.announce(OtherSum)
     if when == "before the restart":
         group.do(b"7")
     group.machine = OtherSum

@@ -34,7 +34,7 @@ from zactor.replication.guards.digests import Digests
 from zactor.replication.guards.fingerprints import MachineCode
 from zactor.replication.guards.lending import StateLender
 from zactor.replication.guards.state_health import MachineHealth
-from zactor.replication.guards.witness import CodeIsProven, Witness
+from zactor.replication.guards.witness import ProveCode, Witness
 from zactor.replication.log.diskspace import DiskSpace
 from zactor.replication.log.logfiles import LogFiles
 from zactor.replication.log.saving import Saving
@@ -170,7 +170,7 @@ class MemberParts:
         self._begin_log(self._member.service())
         self.use_founding(self.founding)
         if self.digests.source:
-            self._member.after(0.0, CodeIsProven())
+            self._member.after(0.0, ProveCode())
 
     def use_core(self, core: Core, actions: CoreActions[Any]) -> None:
         """Give the member its core. From now on the member has a group."""
@@ -178,10 +178,10 @@ class MemberParts:
         self.actions = actions
 
     async def stop(self) -> None:
-        """At the stop of a member with a user's machine: take the last snapshot of a typed one, and testify.
+        """At the stop of a member with a user's machine: take the last snapshot of a typed one, and note its results.
 
         A state that may be wrong gets no snapshot, and neither does one amid a deploy: the former code can still set it
-        right. Only a state that new code will build again without a deploy's check needs a seal.
+        right. Only a state that the next start builds again needs a seal.
         """
         digests = self.digests
         is_mixed = any(each.code not in (0, digests.code) for each in digests.comparison.others.values())
@@ -189,8 +189,7 @@ class MemberParts:
         number = self.log_files.snapshot_number
         if isinstance(self._member.hosted, Adapter) and has_news and not is_mixed and not self.machine_health.state:
             await self.snapshotter.take_last()
-        is_built_again = has_news and number == self.log_files.snapshot_number
-        await self.witness.testify(is_sealed=is_built_again and not is_mixed and not self.witness.is_checked)
+        await self.witness.on_stop(is_sealed=has_news and number == self.log_files.snapshot_number)
 
     def lags(self) -> dict[str, int]:
         """At the leader: return how many committed entries each node lacks."""

@@ -20,7 +20,7 @@ from zactor.deploys.checks.new_code import import_code
 from zactor.errors import Failure, Refused, Unhandled, UserError, ZactorError
 from zactor.live.home.folders import Home, command_name
 from zactor.replication.clients.admin import AWAY_S
-from zactor.replication.guards.fingerprints import fingerprint
+from zactor.replication.guards.fingerprints import MachineCode, fingerprint
 from zactor.replication.guards.lending import LentState, borrow_state
 from zactor.replication.guards.machine_guard import BUGS, MachineBug, class_of_machine
 from zactor.replication.guards.results import EntryResults
@@ -43,11 +43,11 @@ class _NotTried(Exception):
 
 def check_machines(
     home: Home, running: Topology, wanted: Topology, names: list[str], stopped: Collection[str], timeout_s: float
-) -> tuple[list[str], list[str]]:
+) -> tuple[dict[str, int], list[str]]:
     """Try the code in view for the peers `names`. The `stopped` nodes are not asked.
 
-    Return the running peers whose new code has passed, and a warning for each node that cannot be tried. Raises
-    `Refused`.
+    Return the source mark of the code that has passed, by running peer, and a warning for each node that cannot be
+    tried. Raises `Refused`.
     """
     try:
         return apart(_check_nodes, home, running, wanted, names, stopped, timeout_s)
@@ -57,10 +57,10 @@ def check_machines(
 
 def _check_nodes(
     home: Home, running: Topology, wanted: Topology, names: list[str], stopped: Collection[str], timeout_s: float
-) -> tuple[list[str], list[str]]:
+) -> tuple[dict[str, int], list[str]]:
     kinds = import_code(wanted, names)
     one_of_each_node = {each.node: (process, each) for process in wanted.cut_to(names) for each in process.instances}
-    passed = []
+    passed = {}
     warnings = []
     for name, (process, instance) in one_of_each_node.items():
         kind = kinds[instance.name]
@@ -74,20 +74,22 @@ def _check_nodes(
             with within(process.environment):
                 running_peers = [each for each in peers if each.name not in stopped]
                 asked = [each for each in running_peers if each.name in names] or running_peers
-                states = asyncio.run(_borrow(home, asked, instance, trial.code(), timeout_s))
+                code = trial.code()
+                states = asyncio.run(_borrow(home, asked, instance, code.mark, timeout_s))
                 for peer, state in states.items():
                     trial.run(peer, state)
-                passed += [each.name for each in asked if states]
+                passed |= {each.name: code.source for each in running_peers if states and not code.is_shipped}
         except _NotTried as reason:
             warnings.append(f"the new code of {name} was not tried on its state, since {reason}")
     return passed, warnings
 
 
-async def announce(home: Home, passed: list[str]) -> None:
+async def announce(home: Home, passed: dict[str, int]) -> None:
     """Tell peers that their next code has passed. One that does not hear this checks the code itself at its start."""
     async with TopologyClient(home) as client:
         await client.reach(passed)
-        asks = [client.ask(client.ref(name), CodeIsChecked(), client.answer_s(AWAY_S)) for name in passed]
+        timeout_s = client.answer_s(AWAY_S)
+        asks = [client.ask(client.ref(name), CodeIsChecked(source=code), timeout_s) for name, code in passed.items()]
         await asyncio.gather(*asks, return_exceptions=True)
 
 
@@ -122,10 +124,10 @@ class MachineTrial:
     instance: Instance
     plugin: str
 
-    def code(self) -> int:
-        """Return the mark of the machine's code. Raises `Refused`."""
+    def code(self) -> MachineCode:
+        """Return the marks of the machine's code. Raises `Refused`."""
         with self._refusing("cannot create its state machine"):
-            return code_of(class_of_machine(self._new_machine())).mark
+            return code_of(class_of_machine(self._new_machine()))
 
     def run(self, peer: str, state: LentState) -> None:
         """Raise `Refused` unless the new code can take over the state of `peer`."""

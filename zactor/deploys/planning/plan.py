@@ -78,7 +78,7 @@ class PlannedChange:
     _old: dict[str, KindInterface] = field(default_factory=dict)
     _new: NewCode = field(default_factory=lambda: NewCode({}, {}))
     _steps: list[DeployStep] = field(default_factory=list)
-    _passed_peers: list[str] = field(default_factory=list)
+    _passed_peers: dict[str, int] = field(default_factory=dict)
 
     def check(self) -> None:
         """Check the code, its messages and the stored state, and find the steps. Raises `Refused`."""
@@ -213,7 +213,7 @@ class PlannedChange:
         for topology in self.wanted.by_code(names):
             own = sorted(topology.homes().keys() & names)
             passed, warnings = check_machines(command.home, self.running, topology, own, stopped, command.timeout_s)
-            self._passed_peers += passed
+            self._passed_peers |= passed
             for line in warnings:
                 command.say(line)
 

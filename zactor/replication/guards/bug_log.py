@@ -57,7 +57,11 @@ class MachineBugLog:
         first = self._member.applied + 1
         last = self._member.applied + count_commands(records)
         commands = f"command {first}" if first >= last else f"commands {first} to {last}"
-        self._place = f"entry {index} ({commands})"
+        self.on_halt_at(bug, f"entry {index} ({commands})")
+
+    def on_halt_at(self, bug: MachineBug, place: str) -> None:
+        """Note that the machine has halted at a place, such as an entry."""
+        self._place = place
         self._log_halt(bug)
 
     def _log_halt(self, bug: MachineBug) -> None:
@@ -65,11 +69,13 @@ class MachineBugLog:
         self._member.log.error("machine_halted", at=at, because=str(bug), fix=self._way_on(bug), **_traced(bug))
 
     def _way_on(self, bug: MachineBug) -> str:
+        if bug.way_on:
+            return bug.way_on
         does = _CORRECTIONS.get(bug.method, "does not raise")
         if bug.method == "apply" and not bug.trace:
             does = "answers each entry with bytes, if only with a refusal"
         group = without_number(self._member.own_name)
-        return f"correct the code so that {bug.method} {bug.correction or does}; then call: zactor restart {group}"
+        return f"correct the code so that {bug.method} {does}; then call: zactor restart {group}"
 
     @property
     def trouble(self) -> str:
@@ -80,7 +86,11 @@ class MachineBugLog:
     @property
     def warning(self) -> str:
         """The halt as an early warning, or "". A warning is cut short, so the way on comes before the error."""
-        return "" if self._halt is None else f"{self._where}; correct the code, and restart the peers: {self._halt}"
+        bug = self._halt
+        if bug is None:
+            return ""
+        advice = "go back to the former code" if bug.way_on else "correct the code, and restart the peers"
+        return f"{self._where}; {advice}: {bug}"
 
     @property
     def _where(self) -> str:

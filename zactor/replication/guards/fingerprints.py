@@ -30,7 +30,7 @@ _CODE = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleType)
 class MachineCode(NamedTuple):
     """The `mark` of a machine's code. A machine that `is_shipped` with zactor has a stable and quick digest.
 
-    `source` marks only the user's own files, so an upgrade of zactor or of a library leaves it as it is.
+    `source` leaves out zactor's version, and the installed libraries that are only imported.
     """
 
     mark: int

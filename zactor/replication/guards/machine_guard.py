@@ -58,8 +58,8 @@ _LARGEST_PRIME = _DIGESTS - 59
 class MachineBug(Exception):
     """A `method` of a state machine has raised, or has returned the wrong thing. `trace` has the traceback, if any."""
 
-    correction = ""
-    """What the corrected method has to do, if the name of the method does not tell that."""
+    way_on = ""
+    """The way back to the former code, if this code must not take the log over."""
 
     def __init__(self, machine: object, method: str, finding: str, trace: str = "") -> None:
         super().__init__(f"{class_of_machine(machine).__name__}.{method} {finding}")

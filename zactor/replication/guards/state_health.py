@@ -131,7 +131,7 @@ class MachineHealth:
         """Return the early warnings about the machine."""
         if self._guard.halt is not None:
             return {"machine_halted": self._bug_log.warning}
-        found = {"state_differs": self.trouble} if self.trouble else {}
+        found = {} if self._difference is None else {"state_differs": self.trouble}
         if self._guard.bugs:
             found["machine_failed"] = "; ".join(map(str, self._guard.bugs.values()))
         if self._digests.too_slow:

@@ -186,7 +186,8 @@ class Snapshots(Generic[H]):
     def look(self) -> None:
         """Begin a snapshot if the journal is long. Wait while the last snapshot is being sent: its file would go."""
         is_due = self._must_rewrite or (self.is_journal_long and self._storage.grown > self._due)
-        if is_due and not self._is_busy and self._actor.sessions.guard.halt is None:
+        guard = self._actor.sessions.guard
+        if is_due and not self._is_busy and guard.halt is None and not guard.unproven:
             self._must_rewrite = False
             self._is_taking = True
             self._actor.after(0.0, TakeSnapshot())

@@ -72,6 +72,8 @@ class Definer:
         self._is_late = now_ns - self._waiting_ns >= WARN_NS
         if self._member.is_serving and not self._is_proposing:
             in_force, wanted = self._machine.definition_marks()
+            if in_force and self._service.sessions.guard.unproven:
+                return  # the former code must still be able to take the log over
             reports = self._comparison.others
             if not in_force or all(node in reports and reports[node].definition == wanted for node in self._replicas()):
                 self._is_proposing = True

@@ -121,10 +121,7 @@ class Service:
         self._period_ns = 0
 
     def call_at(self, index: int, on_awaited: Callable[[int], None]) -> None:
-        """Call `on_awaited` once, when an entry or a snapshot has brought the state to `index` or beyond.
-
-        The function gets the index of the state. After an entry it may raise `MachineBug`.
-        """
+        """Call `on_awaited` with the state's index, when an entry or a snapshot has brought it to `index` or beyond."""
         self._on_awaited = on_awaited
         self._awaited_index = index
 
@@ -346,15 +343,15 @@ class Service:
         jumped_for = self.sessions.jumped_for
         try:
             answers, following = self.sessions.apply(self.applied + 1, time_ns, batch.records, behind_ns)
-            self.results.add(index, answers)
-            if index >= self._awaited_index:
-                self._call_awaiting(index)
         except MachineBug as bug:
             self.bug_log.on_halt(bug, index, batch.records)
             # The entry is committed, and corrected code will apply it.
             self.replica.refuse(changes or (), Deposed(f"{self._actor.own_name}: {self.bug_log.trouble}"))
             return
         self.applied = following - 1
+        self.results.add(index, answers)
+        if index >= self._awaited_index:
+            self._call_awaiting(index)
         if self.is_before_jump or self.sessions.jumped_for != jumped_for:
             self._note_progress(index, batch.records)
         if changes is not None:

@@ -100,6 +100,7 @@ def code_of(kind: type) -> MachineCode:
         checksums[file] = loaded_code.checksums.get(module) or loaded_code.checksum_of(file) or 0
         if package in own_packages or "-packages" not in file:
             own.append(checksums[file])
+            loaded_code.note_file(file)  # a deploy must restart the peer for it, even if no command has imported it
             waiting += _imports_of(file)
     mark = _mark_of(VERSION, kind.__qualname__, sorted(checksums.values()))
     return MachineCode(mark, _file_of(kind).startswith(_OWN_FOLDERS), _mark_of(kind.__qualname__, sorted(own)))

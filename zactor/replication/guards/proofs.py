@@ -1,0 +1,62 @@
+"""Whether code that no deploy has checked may take over the log of a group. `witness.py` gathers the facts. Pure.
+
+A peer can compare only the entries that it had applied itself, and another peer may have been further. So each peer
+hears the others, and one failure refutes the code for all. A peer that has crashed is *blind*: it has nothing to
+compare with. Half of the replicas must not be blind, or else the blind ones could outvote them with a wrong state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, TypeAlias
+
+import msgspec
+
+from zactor.message import Message
+from zactor.replication.guards.results import EntryResults
+from zactor.replication.messages import Number
+
+Word: TypeAlias = Literal["comparing", "passed", "other state", "failed", "blind", "proven"]
+"""How far a peer has come with its code. `passed` and `other state` are the findings of its own comparison."""
+
+
+class Testimony(msgspec.Struct, frozen=True):
+    """A peer's `word`, and the `results` of its former code. It `vouches` for code that it runs, or is about to get."""
+
+    word: Word
+    vouches: bool = False
+    results: EntryResults = msgspec.field(default_factory=EntryResults)
+
+
+class Testify(Message[Testimony]):
+    """Asks a peer about the code with the mark `source`, and for the former results from the index `first` on."""
+
+    source: int
+    first: Number
+
+
+def refutation(own: Testimony, results: EntryResults, heard: Sequence[Testimony], absent: int) -> str:
+    """Return why the code with these `results` must not go on, or "". `absent` replicas have not answered."""
+    for each in (own, *heard):
+        if (index := results.first_difference(each.results)) is not None:
+            return f"gives other answers to entry {index} than the former code did"
+    words = [each.word for each in (own, *heard)]
+    count = len(words) + absent
+    if own.word == "other state" and 2 * (sum(each.vouches for each in heard) + absent) < count:
+        return "reaches another state from the log than the former code did"
+    if "failed" in words:
+        return "does not apply the log as the former code did, as another peer has found"
+    if 2 * words.count("blind") > count:
+        return "has changed since the peers crashed or were saved, and cannot be compared with the former code"
+    return ""
+
+
+def is_proven(own: Word, applied_index: int, heard: Sequence[Testimony], absent: int) -> bool:
+    """Return whether code without a `refutation` may serve, if the `absent` replicas are not waited for."""
+    words = [own, *(each.word for each in heard)]
+    count = len(words) + absent
+    if own == "other state":
+        return 2 * sum(each.vouches for each in heard) >= count
+    if "comparing" in words or "other state" in words or any(applied_index < each.results.end - 1 for each in heard):
+        return False
+    return 2 * (words.count("passed") + words.count("proven")) >= count
