@@ -143,7 +143,8 @@ def test_a_deploy_stops_at_the_first_peer_that_answers_differently(kind: str) ->
 
 
 @pytest.mark.parametrize("kind", ["raft", "paxos"])
-def test_a_deploy_fails_if_it_leaves_different_states_behind_equal_answers(kind: str) -> None:
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_deploy_fails_if_it_leaves_different_states_behind_equal_answers(kind: str, has_snapshot: bool) -> None:
     with running(kind) as project:
         before = project.pids()
         project.edit("meter.py", "+= int(body)", "+= 2 * int(body)")
@@ -151,11 +152,12 @@ def test_a_deploy_fails_if_it_leaves_different_states_behind_equal_answers(kind:
         deploy = project.place.start("cd project; exec zactor up --code 2>&1")
         until(lambda: project.pids() != before)
         submit(project, b"1")
-        project.zactor(f"{kind} snapshot meter", None)  # else each peer would apply the command again, with new code
+        if has_snapshot:  # else each peer applies the command again, with new code
+            project.zactor(f"{kind} snapshot meter", None)
 
         said = deploy.communicate()[0].decode()
 
-        assert (deploy.returncode, "its state differs" in said) == (1, True), said
+        assert (deploy.returncode, "its state differs" in said or "reaches another state" in said) == (1, True), said
 
 
 @pytest.mark.parametrize("kind", ["raft", "paxos"])

@@ -217,6 +217,46 @@ def test_a_new_version_after_a_crash_of_all_peers_leaves_the_former_one_a_way_on
     assert group.ask(StoreV1.get("a")) == "1"
 
 
+class Meter(Machine):
+    count = 0
+
+    @method
+    def add(self, amount: int) -> None:
+        self.count += amount
+
+
+class SameMeter(Meter):
+    pass
+
+
+class TenfoldMeter(Meter):
+    @method
+    def add(self, amount: int) -> None:
+        self.count += 10 * amount
+
+
+@each_protocol
+@pytest.mark.parametrize("edited", [SameMeter, TenfoldMeter])
+def test_a_command_that_only_the_leaders_last_snapshot_has_keeps_its_effect(simulated, monkeypatch, protocol, edited):
+    simulated.allow_failures(MachineBug)
+    group = Group(simulated, monkeypatch, protocol, Meter)
+    group.ask(Meter.add(3))
+    assert sorted(machine.count for machine in group.machines()) == [0, 0, 3]
+
+    for name in group.names:
+        cell = simulated.actor(name)._cell
+        cell.kernel.life.stop_now(cell, "the test wants that")
+    simulated.run(1.0)
+    group.code = dict.fromkeys(group.names, edited)
+    for name in group.names:
+        simulated.kill(name)
+    simulated.run(5.0)
+
+    serving = [simulated.actor(name).hosted.machine for name in group.names if not group.warnings(name)]
+    assert {machine.count for machine in serving} <= {3}
+    assert (len(serving) == 3) == (edited is SameMeter)
+
+
 def test_a_peer_says_when_its_code_has_waited_for_long(simulated, group_of):
     group = group_of("raft")
     group.ask(StoreV1.append("a", "1"))

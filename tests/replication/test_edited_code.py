@@ -10,7 +10,7 @@ from zactor.message import encode
 from zactor.replication.guards.lending import LendState
 from zactor.replication.guards.machine_guard import MachineBug, Seal
 from zactor.replication.guards.results import EntryResults
-from zactor.replication.guards.witness import APPLIED_BY, Applied
+from zactor.replication.guards.witness import APPLIED_BY, Applied, CodeIsChecked
 from zactor.replication.messages import Query, Unavailable
 from zactor.topology.plugins import machines
 
@@ -286,6 +286,30 @@ def test_a_deploy_that_was_given_up_admits_no_other_code(group_of, kind, has_cra
 
 
 @both
+def test_a_deploy_that_keeps_the_form_must_reach_the_state_of_commands_after_its_check(group_of, kind):
+    group = group_of(kind, 1)
+    group.stage.ask("kv/0", CodeIsChecked(source=machines.code_of(Hiding).source, keeps_form=True))
+    group.stop()
+    group.machine = Hiding
+
+    assert_halted(group, "reaches another state")
+
+
+@both
+def test_peers_whose_code_is_refuted_do_not_hinder_its_correction(group_of, kind):
+    group = group_of(kind)
+    group.stop()
+    group.machine = Tenfold
+    assert_halted(group, "gives other answers")
+    group.machine = Reworded
+
+    for name in group.names:
+        group.restart(name)
+
+    assert (group.do(b"1"), group.degraded()) == (b"4", [])
+
+
+@both
 def test_a_crashed_and_a_stopped_peer_take_code_that_does_the_same(group_of, kind):
     group = group_of(kind, 2)
     crash(group, "kv/0")
@@ -349,4 +373,4 @@ def test_the_file_keeps_its_form():
 
     applied = Applied(7, EntryResults(3, bytearray(b"abcd")), has_stopped=True, seal=Seal(1, 2, 3), checked=(8,))
 
-    assert encode(applied).hex() == "95079203c40461626364c3930102039108"
+    assert encode(applied).hex() == "96079203c40461626364c3930102039108c2"

@@ -28,6 +28,7 @@ from zactor.replication.guards.witness import CodeIsChecked
 from zactor.replication.member import ServingMember
 from zactor.replication.members.resizing import MayRestart, PeerStanding
 from zactor.replication.requests.batches import decode_batch
+from zactor.replication.requests.session_records import decode_sessions
 from zactor.replication.requests.sessions import LEADER_SESSION, Sessions
 from zactor.replication.statemachine import Adapter, Entry, StateMachine
 from zactor.topology.model import Instance, Topology
@@ -43,10 +44,10 @@ class _NotTried(Exception):
 
 def check_machines(
     home: Home, running: Topology, wanted: Topology, names: list[str], stopped: Collection[str], timeout_s: float
-) -> tuple[dict[str, int], list[str]]:
+) -> tuple[dict[str, CodeIsChecked], list[str]]:
     """Try the code in view for the peers `names`. The `stopped` nodes are not asked.
 
-    Return the source mark of the code that has passed, by running peer, and a warning for each node that cannot be
+    Return the message for each running peer whose new code has passed, and a warning for each node that cannot be
     tried. Raises `Refused`.
     """
     try:
@@ -57,7 +58,7 @@ def check_machines(
 
 def _check_nodes(
     home: Home, running: Topology, wanted: Topology, names: list[str], stopped: Collection[str], timeout_s: float
-) -> tuple[dict[str, int], list[str]]:
+) -> tuple[dict[str, CodeIsChecked], list[str]]:
     kinds = import_code(wanted, names)
     one_of_each_node = {each.node: (process, each) for process in wanted.cut_to(names) for each in process.instances}
     passed = {}
@@ -76,20 +77,21 @@ def _check_nodes(
                 asked = [each for each in running_peers if each.name in names] or running_peers
                 code = trial.code()
                 states = asyncio.run(_borrow(home, asked, instance, code.mark, timeout_s))
-                for peer, state in states.items():
-                    trial.run(peer, state)
-                passed |= {each.name: code.source for each in running_peers if states and not code.is_shipped}
+                forms = [trial.run(peer, state) for peer, state in states.items()]
+                if forms and not code.is_shipped:
+                    message = CodeIsChecked(source=code.source, keeps_form=all(forms))
+                    passed |= {each.name: message for each in running_peers}
         except _NotTried as reason:
             warnings.append(f"the new code of {name} was not tried on its state, since {reason}")
     return passed, warnings
 
 
-async def announce(home: Home, passed: dict[str, int]) -> None:
+async def announce(home: Home, passed: dict[str, CodeIsChecked]) -> None:
     """Tell peers that their next code has passed. One that does not hear this checks the code itself at its start."""
     async with TopologyClient(home) as client:
         await client.reach(passed)
         timeout_s = client.answer_s(AWAY_S)
-        asks = [client.ask(client.ref(name), CodeIsChecked(source=code), timeout_s) for name, code in passed.items()]
+        asks = [client.ask(client.ref(name), message, timeout_s) for name, message in passed.items()]
         await asyncio.gather(*asks, return_exceptions=True)
 
 
@@ -129,14 +131,15 @@ class MachineTrial:
         with self._refusing("cannot create its state machine"):
             return code_of(class_of_machine(self._new_machine()))
 
-    def run(self, peer: str, state: LentState) -> None:
-        """Raise `Refused` unless the new code can take over the state of `peer`."""
+    def run(self, peer: str, state: LentState) -> bool:
+        """Raise `Refused` unless the new code can take over the state of `peer`. Return whether it keeps its form."""
         with self._refusing(f"cannot restore the snapshot of {peer}"):
             expected = _marks_of(self._restored(state.present)) if state.present else None
             replayed = self._restored(state.stored)
         with self._refusing(f"cannot apply the log of {peer}"):
             index = _replay(replayed, state).first_difference(state.results)
-            is_alike = expected is None or not expected.isdisjoint(_marks_of(replayed))
+            marks = set() if expected is None else _marks_of(replayed)
+            is_alike = expected is None or not expected.isdisjoint(marks)
         if index is not None or not is_alike:
             finding = "reaches another state from the log" if index is None else f"gives other answers to entry {index}"
             raise Refused(
@@ -145,6 +148,7 @@ class MachineTrial:
                 "new command. Or stop all writes, shorten the logs, and deploy again: "
                 f"{command_name()} {self.plugin} snapshot {peer.partition('/')[0]}"
             )
+        keeps_form = _keeps_form(replayed.machine, marks, state)
         if isinstance(replayed.machine, Adapter):
             entry = Entry(state.loan.applied + 1, time.time_ns(), LEADER_SESSION, replayed.machine.definition_entry())
             with self._refusing(f"cannot upgrade the state of {peer}"):
@@ -155,6 +159,7 @@ class MachineTrial:
                     raise Refused("`upgrade` gives another state each time; it must use no clock and no random number")
         with self._refusing("cannot restore a snapshot of its own"):
             self._restored(list(replayed.snapshot()))
+        return keeps_form
 
     def _new_machine(self) -> StateMachine:
         """Let the peer's own method `service` create the machine, and take the machine before it is hosted."""
@@ -203,6 +208,14 @@ def _replay(sessions: Sessions, state: LentState) -> EntryResults:
             results.add(index, answers)
             sessions.guard.events()
     return results
+
+
+def _keeps_form(machine: StateMachine, marks: set[int], state: LentState) -> bool:
+    """Return whether the new code's `marks` of the present state are those of the running code."""
+    if isinstance(machine, Adapter) and len(set(machine.definition_marks())) > 1:
+        return False  # a new version may change classes of which the state has no object yet
+    seal = decode_sessions(iter(state.present))[2].seal if state.present else None
+    return seal is not None and {seal.digest, seal.fingerprint} - {None} <= marks
 
 
 def _marks_of(sessions: Sessions) -> set[int]:

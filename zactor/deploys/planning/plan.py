@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from zactor.deploys.checks import code_check
 from zactor.deploys.checks.code_check import NewCode
@@ -30,6 +30,9 @@ from zactor.topology.facts import KindInterface
 from zactor.topology.groups import groups_of
 from zactor.topology.model import Topology, node_name
 from zactor.values.texts.text import Say
+
+if TYPE_CHECKING:
+    from zactor.replication.guards.witness import CodeIsChecked
 
 
 class CommandPart(NamedTuple):
@@ -78,7 +81,7 @@ class PlannedChange:
     _old: dict[str, KindInterface] = field(default_factory=dict)
     _new: NewCode = field(default_factory=lambda: NewCode({}, {}))
     _steps: list[DeployStep] = field(default_factory=list)
-    _passed_peers: dict[str, int] = field(default_factory=dict)
+    _passed_peers: dict[str, CodeIsChecked] = field(default_factory=dict)
 
     def check(self) -> None:
         """Check the code, its messages and the stored state, and find the steps. Raises `Refused`."""

@@ -21,18 +21,28 @@ Word: TypeAlias = Literal["comparing", "passed", "other state", "failed", "blind
 
 
 class Testimony(msgspec.Struct, frozen=True):
-    """A peer's `word`, and the `results` of its former code. It `vouches` for code that it runs, or is about to get."""
+    """A peer's `word`, and the `results` of its former code. It `vouches` for code that it runs, or is about to get.
+
+    A typed machine may have in its snapshot what another peer applies with the new code. So a peer with the same code
+    also names the `index` of its state, and a `digest` unless that is 0.
+    """
 
     word: Word
     vouches: bool = False
     results: EntryResults = msgspec.field(default_factory=EntryResults)
+    index: int | None = None
+    digest: int = 0
 
 
 class Testify(Message[Testimony]):
-    """Asks a peer about the code with the mark `source`, and for the former results from the index `first` on."""
+    """Asks a peer about the code with the mark `source`.
+
+    The asker wants the former results from the index `first` on, and the digest after `applied` commands.
+    """
 
     source: int
     first: Number
+    applied: Number
 
 
 def refutation(own: Testimony, results: EntryResults, heard: Sequence[Testimony], absent: int) -> str:
@@ -42,21 +52,25 @@ def refutation(own: Testimony, results: EntryResults, heard: Sequence[Testimony]
             return f"gives other answers to entry {index} than the former code did"
     words = [each.word for each in (own, *heard)]
     count = len(words) + absent
-    if own.word == "other state" and 2 * (sum(each.vouches for each in heard) + absent) < count:
+    is_unvouched = own.word == "other state" and 2 * (sum(each.vouches for each in heard) + absent) < count
+    if is_unvouched or (own.digest and any(each.digest not in (0, own.digest) for each in heard)):
         return "reaches another state from the log than the former code did"
     if "failed" in words:
-        return "does not apply the log as the former code did, as another peer has found"
+        return "has halted at another peer, whose status says why"
     if 2 * words.count("blind") > count:
         return "has changed since the peers crashed or were saved, and cannot be compared with the former code"
     return ""
 
 
-def is_proven(own: Word, applied_index: int, heard: Sequence[Testimony], absent: int) -> bool:
+def is_proven(own: Testimony, heard: Sequence[Testimony], absent: int) -> bool:
     """Return whether code without a `refutation` may serve, if the `absent` replicas are not waited for."""
-    words = [own, *(each.word for each in heard)]
+    everybody = (own, *heard)
+    words = [each.word for each in everybody]
     count = len(words) + absent
-    if own == "other state":
+    if own.word == "other state":
         return 2 * sum(each.vouches for each in heard) >= count
-    if "comparing" in words or "other state" in words or any(applied_index < each.results.end - 1 for each in heard):
+    last = max(each.results.end for each in everybody) - 1
+    is_late = any(each.word != "proven" and each.index is not None and each.index < last for each in everybody)
+    if is_late or "comparing" in words or "other state" in words:
         return False
     return 2 * (words.count("passed") + words.count("proven")) >= count

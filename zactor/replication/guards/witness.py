@@ -26,6 +26,7 @@ from zactor.replication.guards.proofs import Testify, Testimony, Word, is_proven
 from zactor.replication.guards.results import EntryResults
 from zactor.replication.guards.state_health import MachineHealth
 from zactor.replication.requests.service import Service
+from zactor.replication.statemachine import Adapter
 from zactor.storage.journal import record, scan
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ class Applied(msgspec.Struct, frozen=True, array_like=True):
     """The content of the file: the code's `source` mark, and its `results`. This is a stored format.
 
     If the peer `has_stopped`, it has applied nothing after these results, and `seal` is of the state there. The codes
-    with the marks `checked` are those of a deploy. They must only give the results, so the state may get another form.
+    with the marks `checked` are those of a deploy. The seal holds for them only if the deploy `keeps_form`.
     """
 
     source: int
@@ -52,12 +53,17 @@ class Applied(msgspec.Struct, frozen=True, array_like=True):
     has_stopped: bool = False
     seal: Seal | None = None
     checked: tuple[int, ...] = ()
+    keeps_form: bool = False
 
 
 class CodeIsChecked(Message[None]):
-    """Tells a peer that it is about to get the code with the mark `source`, which has passed the check of a deploy."""
+    """Tells a peer that it is about to get the code with the mark `source`, which has passed the check of a deploy.
+
+    That code `keeps_form` if it has the same digest and attributes for the same state.
+    """
 
     source: int
+    keeps_form: bool = False
 
 
 class ProveCode(Message[None]):
@@ -75,7 +81,7 @@ class Witness:
 
     _found: Applied | None = None
     _word: Word = "proven"
-    _checked: tuple[int, ...] = ()  # the code of the last deploy that was announced
+    _announced: CodeIsChecked | None = None
     _has_caught_up: bool = False
 
     # --- at the start
@@ -93,16 +99,16 @@ class Witness:
 
     @property
     def _is_checked(self) -> bool:
-        return self._found is not None and not {self._digests.source, self._digests.code}.isdisjoint(
-            self._found.checked
-        )
+        marks = {self._digests.source, self._digests.code}
+        return self._found is not None and not marks.isdisjoint(self._found.checked)
 
     def _compare(self, index: int) -> None:
         """Compare the state, which is at `index`, with the former one. A loaded snapshot needs no comparison."""
         found = self._found
         if found is not None and self._word == "comparing":
             is_built = bool(self._service.results.checksums) and index == found.results.end - 1
-            seal = self._digests.seal(is_asked_for=True) if found.seal and is_built and not self._is_checked else None
+            has_same_form = found.keeps_form or not self._is_checked
+            seal = self._digests.seal(is_asked_for=True) if found.seal and is_built and has_same_form else None
             self._word = "other state" if seal and found.seal and not seal.is_of_same_state(found.seal) else "passed"
 
     async def begin(self) -> None:
@@ -118,25 +124,26 @@ class Witness:
         service = self._service
         until_ns = member.now_ns() + PATIENCE_NS
         while self._found is not None and self._word != "proven":
-            heard, absent = ([], 0) if self._is_checked else await self._hear(self._found.results.end)
+            index = service.applied_index
+            applied = service.applied
+            heard, absent = ([], 0) if self._is_checked else await self._hear(self._found.results.end, applied)
             if service.sessions.guard.halt is not None or member.sessions is not service.sessions:
                 return  # the second: the log was given up meanwhile
-            former = Testimony(self._word, results=self._found.results)
-            if finding := refutation(former, service.results, heard, absent):
+            digest = self._digest_at(applied) if any(each.digest for each in heard) else 0
+            own = Testimony(self._word, results=self._found.results, index=index, digest=digest)
+            if finding := refutation(own, service.results, heard, absent):
                 self._halt(finding)
                 return
-            if is_proven(self._word, service.applied_index, heard, absent) and (
-                not absent or member.now_ns() > until_ns
-            ):
+            if is_proven(own, heard, absent) and (not absent or member.now_ns() > until_ns):
                 break
             await member.sleep(ASK_AGAIN_S)
         await self._write(Applied(self._digests.source))
         self._word = "proven"
         self._health.set_unproven("")
 
-    async def _hear(self, first: int) -> tuple[list[Testimony], int]:
+    async def _hear(self, first: int, applied: int) -> tuple[list[Testimony], int]:
         """Return the answers of the other replicas, and the number of those that gave none."""
-        question = Testify(source=self._digests.source, first=first)
+        question = Testify(source=self._digests.source, first=first, applied=applied)
         asked = [self._member.ask(ref, question, timeout_s=AWAY_S) for ref in getattr(self._member, "peers", ())]
         heard = []
         for answer in asked:
@@ -147,6 +154,11 @@ class Witness:
             except Failure:
                 continue
         return heard, len(asked) - len(heard)
+
+    def _digest_at(self, applied: int) -> int:
+        """Return the digest of a typed machine after `applied` commands, or 0. Other digests may be unstable."""
+        is_there = isinstance(self._service.machine, Adapter) and applied == self._service.applied
+        return self._digests.for_status() if is_there else 0
 
     def _halt(self, finding: str) -> None:
         guard = self._service.sessions.guard
@@ -162,13 +174,18 @@ class Witness:
         """Answer a peer whose code is unproven."""
         word = self._word
         is_same = question.source == self._digests.source
-        if not self._member.has_group or (word != "proven" and not is_same):
+        if not self._member.has_group:
             word = "blind"
-        elif word not in ("proven", "blind") and self._service.sessions.guard.halt is not None:
+        elif word not in ("proven", "blind") and not is_same:
+            word = "passed"  # only its former results count
+        elif word != "proven" and is_same and self._service.sessions.guard.halt is not None:
             word = "failed"
-        runs_it = is_same and (word == "proven" or (word != "failed" and self._is_checked))
-        vouches = runs_it or (word == "proven" and question.source in self._checked)
-        return Testimony(word, vouches, self._found.results.since(question.first) if self._found else EntryResults())
+        runs_it = word == "proven" or (word != "failed" and self._is_checked)
+        awaits_it = word == "proven" and self._announced is not None and self._announced.source == question.source
+        results = self._found.results.since(question.first) if self._found else EntryResults()
+        if not is_same or not self._member.has_group:
+            return Testimony(word, awaits_it, results)
+        return Testimony(word, runs_it, results, self._service.applied_index, self._digest_at(question.applied))
 
     # --- before other code comes
     def on_caught_up(self) -> None:
@@ -186,25 +203,29 @@ class Witness:
     def _is_before(self, applied: Applied) -> bool:
         return self._service.applied_index < applied.results.end - 1
 
-    async def on_checked(self, source: int) -> None:
+    async def on_checked(self, announced: CodeIsChecked) -> None:
         """Write the results down now, so that the deploy goes on even if the stop ends in a kill."""
-        self._checked = (source,)
+        self._announced = announced
         if self._digests.source and self._word == "proven" and not self.is_behind:
-            await self._write(Applied(self._digests.source, self._results, checked=self._checked))
+            await self._write(Applied(self._digests.source, self._results, checked=(announced.source,)))
 
     async def on_stop(self, *, is_sealed: bool) -> None:
-        """Write down what this code has made of the log. The code of the other peers counts as checked."""
+        """Write down what this code has made of the log. Without a deploy, that of other peers counts as checked."""
         found = self._found
         if self._word != "proven":
             return
         if found is not None and found.has_stopped and self._is_before(found) and not self._has_caught_up:
             await self._write(replace(found, source=self._digests.source))
         elif not self.is_behind:
-            checked = (*self._checked, *(each.code for each in self._digests.comparison.others.values()))
             seal = self._digests.seal(is_asked_for=True) if is_sealed and not self._health.state else None
-            await self._write(
-                Applied(self._digests.source, self._results, has_stopped=True, seal=seal, checked=checked)
-            )
+            applied = Applied(self._digests.source, self._results, has_stopped=True, seal=seal)
+            if self._announced is None:
+                applied = replace(
+                    applied, checked=tuple(each.code for each in self._digests.comparison.others.values())
+                )
+            else:
+                applied = replace(applied, checked=(self._announced.source,), keeps_form=self._announced.keeps_form)
+            await self._write(applied)
 
     @property
     def _results(self) -> EntryResults:

@@ -183,7 +183,8 @@ class RestartReadiness:
 
     async def _compare_with(self, leader: Ref[Any]) -> None:
         own = self._service.results.since(self._uncompared)
-        if not own.checksums or self._leader_code in (self._digests.code, self._code_without_results):
+        is_unproven = bool(self._service.sessions.guard.unproven)
+        if not own.checksums or is_unproven or self._leader_code in (self._digests.code, self._code_without_results):
             return
         try:
             question = ReadResults(first=own.first, code=self._digests.code)
@@ -198,4 +199,6 @@ class RestartReadiness:
     def results_for(self, question: ReadResults) -> EntryResults:
         """Answer a follower. Peers with the same code compare digests instead, and a majority decides."""
         results = self._service.results
+        if self._service.sessions.guard.unproven:  # no client has got them
+            return EntryResults(question.first)
         return results.since(results.end if question.code == self._digests.code else question.first)
