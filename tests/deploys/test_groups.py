@@ -273,6 +273,18 @@ def test_a_restored_group_takes_edited_code_only_after_the_former_code(kind: str
         assert project.ask("meter add amount=1") == 2
 
 
+def test_a_group_that_is_down_takes_more_replicas_together_with_an_edit() -> None:
+    with running("alone") as project:
+        submit(project, b"3")
+        project.zactor("down")
+        project.edit("meter.py", "first", "second")
+        project.edit("topology.yaml", "replicas: 1", "replicas: 3")
+
+        project.zactor("up -d")
+
+        assert submit(project, b"1") == b"second 4"
+
+
 def test_a_deploy_restarts_a_peer_for_a_module_that_no_command_has_imported_yet() -> None:
     files = {"meter.py": METER + "\ndef report():\n    import helper\n", "helper.py": "LIMIT = 1\n"}
     with project_with("meter", files) as project:

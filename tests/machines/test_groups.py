@@ -116,6 +116,8 @@ class Group:
         return [self.stage.actor(name).hosted.machine for name in self.names]
 
     def deploy(self, name, kind):
+        for each in self.names:
+            self.stage.ask(each, CodeIsChecked(source=code_of(kind).source))
         self.code[name] = kind
         self.stage.kill(name)
         self.stage.run(3.0)
@@ -351,6 +353,10 @@ def upgrade_under_faults(patch, protocol, seed):
         stage.trouble(20.0, "pause", "partition", "cut", "slow", "slow_disk", "step")
         for name in stage.rng.sample(group.names, 3) + stage.rng.sample(group.names, 3):
             stage.run(1.0 + stage.rng.random() * 3)
+            if group.code[name] is StoreV1:  # a deploy stops a peer in order, unless that takes too long
+                cell = stage.actor(name)._cell
+                cell.kernel.life.stop_now(cell, "the test wants that")
+                stage.run(1.0)
             group.code[name] = StoreV2
             stage.rng.choice([stage.kill, stage.power])(name)
         stage.run(2.0)

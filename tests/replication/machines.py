@@ -123,9 +123,10 @@ class Group:
 
     def deploy(self, machine: type, *names: str) -> None:
         """Give peers code that has passed the check of a deploy."""
-        self.announce(machine, *names)
+        self.announce(machine)
+        self.stop(*names)
         self.machine = machine
-        self.restart(*names)
+        self.start(*names)
 
     def announce(self, machine: type, *names: str) -> None:
         for name in names or self.names:

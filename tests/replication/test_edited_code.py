@@ -39,6 +39,16 @@ class Hiding(Tally):
         return answer
 
 
+class OnlyTwoTenfold(Tally):
+    def add(self, body):
+        return super().add(b"20" if body == b"2" else body)
+
+
+class WithoutDigest(Hiding):
+    def digest(self):
+        raise KeyError
+
+
 class OtherForm(Tally):
     def __init__(self):
         super().__init__()
@@ -139,7 +149,7 @@ def test_after_a_snapshot_and_a_stop_a_command_may_change(group_of, kind):
 
 @both
 @counts
-def test_a_deploy_may_change_the_form_of_the_state_even_if_its_stop_is_a_kill(group_of, kind, count):
+def test_a_deploy_may_change_the_form_of_the_state(group_of, kind, count):
     group = group_of(kind, count)
 
     group.deploy(OtherForm)
@@ -148,11 +158,14 @@ def test_a_deploy_may_change_the_form_of_the_state_even_if_its_stop_is_a_kill(gr
 
 
 @both
-def test_a_crashed_peer_takes_other_code_beside_its_running_peers(group_of, kind):
+def test_a_crashed_peer_takes_other_code_only_if_its_running_peers_vouch_for_it(group_of, kind):
     group = group_of(kind)
     group.machine = Reworded
 
     group.restart("kv/0")
+    group.stage.run(3.0)
+    assert "cannot be proven" in group.warnings("kv/0")["state_differs"]
+    group.announce(Reworded)
 
     assert (group.sums(), group.degraded()) == ([3, 3, 3], [])
 
@@ -163,7 +176,11 @@ def test_crashed_peers_cannot_outvote_the_one_that_runs(group_of, kind):
     crash(group, "kv/0", "kv/1")
     group.machine = Tenfold
 
-    assert_halted(group, CRASHED, "kv/0", "kv/1")
+    group.start("kv/0", "kv/1")
+    group.stage.run(5.0)
+
+    assert group.degraded() == ["kv/0", "kv/1"]
+    assert_former_code_goes_on(group)
 
 
 @both
@@ -322,17 +339,75 @@ def test_a_crashed_and_a_stopped_peer_take_code_that_does_the_same(group_of, kin
 
 
 @both
-def test_changed_code_waits_a_while_for_an_absent_peer(group_of, kind):
+def test_an_absent_peer_is_not_waited_for_if_the_others_have_the_results_of_the_whole_log(group_of, kind):
     group = group_of(kind)
     group.stop()
     group.machine = Reworded
 
     group.start("kv/0", "kv/1")
-    with pytest.raises(Unavailable, match="not yet known"):
-        group.stage.ask("kv/0", Query(body=b"", level="eventual"))
-    group.stage.run(5.0)
 
     assert group.stage.ask("kv/0", Query(body=b"", level="eventual")) == b"3"
+
+
+@both
+@pytest.mark.parametrize("is_absent", [False, True])
+def test_code_waits_if_only_a_crashed_or_absent_leader_has_applied_the_last_command(group_of, kind, is_absent):
+    group = group_of(kind)
+    leader, followers = group.peers.leader(), group.followers()
+    group.peers.begin(b"2")
+    group.stage.until(lambda: group.hosted(leader).sum == 5)
+    crash(group, leader)
+    group.stop(*followers)
+    group.machine = OnlyTwoTenfold
+
+    group.start(*followers, *([] if is_absent else [leader]))
+    group.stage.run(5.0)
+
+    for name in followers:
+        assert "cannot be proven" in group.warnings(name)["state_differs"]
+    if is_absent:
+        group.start(leader)
+    assert_former_code_goes_on(group, b"6")
+
+
+@both
+def test_code_that_has_answered_differently_in_a_deploy_is_not_proven_by_a_restart(group_of, kind):
+    group = group_of(kind)
+    first = group.followers()[0]
+    group.stage.allow_failures("state_differs")
+    group.deploy(OnlyTwoTenfold, first)
+    group.do(b"2")
+    group.stage.run(2.0)
+    group.stop()
+
+    group.stage.allow_failures(MachineBug)
+    group.start()
+    group.stage.run(5.0)
+
+    assert group.degraded() == group.names
+    assert_former_code_goes_on(group, b"6")
+
+
+@both
+def test_code_that_one_peer_has_refuted_is_refuted_by_the_others_too(group_of, kind):
+    group = group_of(kind)
+    group.stop("kv/0")
+    group.machine = Hiding
+    assert_halted(group, "reaches another state", "kv/0")
+
+    group.stop()
+
+    assert_halted(group, "reaches another state")
+
+
+@both
+def test_code_without_a_digest_is_not_taken_for_the_same(group_of, kind):
+    group = group_of(kind, 1)
+    group.stop()
+    group.machine = WithoutDigest
+    group.stage.allow_failures(KeyError)
+
+    assert_halted(group, "reaches another state")
 
 
 @both
@@ -343,6 +418,7 @@ def test_the_leaders_snapshot_ends_the_comparison(group_of, kind):
     for _ in range(30):
         group.do(b"1")
     group.machine = Reworded
+    group.announce(Reworded, *(name for name in group.names if name != late))
 
     group.start(late)
 
@@ -371,6 +447,6 @@ def test_an_upgrade_of_zactor_leaves_the_mark_of_the_source(monkeypatch):
 
 def test_the_file_keeps_its_form():
 
-    applied = Applied(7, EntryResults(3, bytearray(b"abcd")), has_stopped=True, seal=Seal(1, 2, 3), checked=(8,))
+    applied = Applied(7, EntryResults(3, bytearray(b"abcd")), Seal(1, 2, 3), 8, keeps_form=True)
 
-    assert encode(applied).hex() == "96079203c40461626364c3930102039108c2"
+    assert encode(applied).hex() == "95079203c404616263649301020308c3"

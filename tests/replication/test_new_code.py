@@ -56,18 +56,18 @@ def settled(group: Group, name: str, *going: str) -> PeerStanding:
 
 
 @both
-@pytest.mark.parametrize("when", ["before the restart", "after the restart"])
+@pytest.mark.parametrize("when", ["during the restart", "after the restart"])
 def test_followers_whose_code_answers_differently_serve_nobody_until_they_have_the_leaders_code(group_of, kind, when):
     group = group_of(kind, Tally)
     group.do(b"1")
     leader, followers = group.peers.leader(), group.followers()
-    group.announce(OtherSum)
-    if when == "before the restart":
-        group.do(b"7")
-    group.machine = OtherSum
     for name in followers:
         group.stage.allow_failures("state_differs", name)
-        group.restart(name)
+    group.deploy(OtherSum, followers[0])
+    group.stop(followers[1])
+    if when == "during the restart":
+        group.do(b"7")
+    group.start(followers[1])
     if when == "after the restart":
         group.do(b"7")
     group.stage.run(6.0)
@@ -84,10 +84,9 @@ def test_followers_whose_code_answers_differently_serve_nobody_until_they_have_t
 def test_code_with_other_digests_and_equal_answers_is_only_named(group_of, kind):
     group = group_of(kind, Tally)
     group.do(b"1")
-    group.machine = OtherForm
     follower = group.followers()[0]
 
-    group.restart(follower)
+    group.deploy(OtherForm, follower)
     group.do(b"7")
     group.stage.run(6.0)
 

@@ -178,18 +178,19 @@ class MemberParts:
         self.actions = actions
 
     async def stop(self) -> None:
-        """At the stop of a member with a user's machine: take the last snapshot of a typed one, and note its results.
+        """At the stop of a member with a user's machine: take the last snapshot of a typed one, and note the results.
 
         A state that may be wrong gets no snapshot, and neither does one amid a deploy: the former code can still set it
-        right. Only a state that the next start builds again needs a seal.
+        right.
         """
         digests = self.digests
         is_mixed = any(each.code not in (0, digests.code) for each in digests.comparison.others.values())
         has_news = bool(self.log_service.results.checksums)
-        number = self.log_files.snapshot_number
         if isinstance(self._member.hosted, Adapter) and has_news and not is_mixed and not self.machine_health.state:
+            if self.witness.announced is not None:
+                await self.witness.on_stop()  # the deploy goes on, even if a large state makes the stop end in a kill
             await self.snapshotter.take_last()
-        await self.witness.on_stop(is_sealed=has_news and number == self.log_files.snapshot_number)
+        await self.witness.on_stop()
 
     def lags(self) -> dict[str, int]:
         """At the leader: return how many committed entries each node lacks."""

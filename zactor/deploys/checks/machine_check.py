@@ -61,7 +61,7 @@ def _check_nodes(
 ) -> tuple[dict[str, CodeIsChecked], list[str]]:
     kinds = import_code(wanted, names)
     one_of_each_node = {each.node: (process, each) for process in wanted.cut_to(names) for each in process.instances}
-    passed = {}
+    passed: dict[str, CodeIsChecked] = {}
     warnings = []
     for name, (process, instance) in one_of_each_node.items():
         kind = kinds[instance.name]
@@ -148,7 +148,7 @@ class MachineTrial:
                 "new command. Or stop all writes, shorten the logs, and deploy again: "
                 f"{command_name()} {self.plugin} snapshot {peer.partition('/')[0]}"
             )
-        keeps_form = _keeps_form(replayed.machine, marks, state)
+        keeps_form = _keeps_form(marks, state)
         if isinstance(replayed.machine, Adapter):
             entry = Entry(state.loan.applied + 1, time.time_ns(), LEADER_SESSION, replayed.machine.definition_entry())
             with self._refusing(f"cannot upgrade the state of {peer}"):
@@ -210,10 +210,8 @@ def _replay(sessions: Sessions, state: LentState) -> EntryResults:
     return results
 
 
-def _keeps_form(machine: StateMachine, marks: set[int], state: LentState) -> bool:
+def _keeps_form(marks: set[int], state: LentState) -> bool:
     """Return whether the new code's `marks` of the present state are those of the running code."""
-    if isinstance(machine, Adapter) and len(set(machine.definition_marks())) > 1:
-        return False  # a new version may change classes of which the state has no object yet
     seal = decode_sessions(iter(state.present))[2].seal if state.present else None
     return seal is not None and {seal.digest, seal.fingerprint} - {None} <= marks
 

@@ -1,8 +1,11 @@
 """Whether code that no deploy has checked may take over the log of a group. `witness.py` gathers the facts. Pure.
 
 A peer can compare only the entries that it had applied itself, and another peer may have been further. So each peer
-hears the others, and one failure refutes the code for all. A peer that has crashed is *blind*: it has nothing to
-compare with. Half of the replicas must not be blind, or else the blind ones could outvote them with a wrong state.
+hears the other replicas, and one failure refutes the code for all. If one of them is absent or has crashed, the results
+of the rest must cover the whole log.
+
+A peer that has crashed is *blind*: it has nothing to compare with. It goes on when half of the replicas vouch for its
+code. The blind ones then cannot outvote the others, if their digests turn out to differ.
 """
 
 from __future__ import annotations
@@ -34,8 +37,8 @@ class Testimony(msgspec.Struct, frozen=True):
     digest: int = 0
 
 
-class Testify(Message[Testimony]):
-    """Asks a peer about the code with the mark `source`.
+class Testify(Message[Testimony | None]):
+    """Asks a peer about the code with the mark `source`. A peer without a group answers None.
 
     The asker wants the former results from the index `first` on, and the digest after `applied` commands.
     """
@@ -52,25 +55,31 @@ def refutation(own: Testimony, results: EntryResults, heard: Sequence[Testimony]
             return f"gives other answers to entry {index} than the former code did"
     words = [each.word for each in (own, *heard)]
     count = len(words) + absent
-    is_unvouched = own.word == "other state" and 2 * (sum(each.vouches for each in heard) + absent) < count
+    may_vouch = absent + sum(each.vouches or each.word == "comparing" for each in heard)
+    is_unvouched = own.word == "other state" and 2 * may_vouch < count
     if is_unvouched or (own.digest and any(each.digest not in (0, own.digest) for each in heard)):
         return "reaches another state from the log than the former code did"
     if "failed" in words:
         return "has halted at another peer, whose status says why"
-    if 2 * words.count("blind") > count:
+    if 2 * words.count("blind") > count and "proven" not in words:
         return "has changed since the peers crashed or were saved, and cannot be compared with the former code"
     return ""
 
 
-def is_proven(own: Testimony, heard: Sequence[Testimony], absent: int) -> bool:
-    """Return whether code without a `refutation` may serve, if the `absent` replicas are not waited for."""
+def is_proven(own: Testimony, log_end: int | None, heard: Sequence[Testimony], absent: int) -> bool:
+    """Return whether code without a `refutation` may serve.
+
+    `log_end` is the index after the last command that was committed when the peer caught up, or None until then.
+    """
     everybody = (own, *heard)
     words = [each.word for each in everybody]
     count = len(words) + absent
-    if own.word == "other state":
+    if own.word in ("blind", "other state"):
         return 2 * sum(each.vouches for each in heard) >= count
-    last = max(each.results.end for each in everybody) - 1
-    is_late = any(each.word != "proven" and each.index is not None and each.index < last for each in everybody)
+    end = max(each.results.end for each in everybody)
+    is_late = any(each.word != "proven" and each.index is not None and each.index < end - 1 for each in everybody)
     if is_late or "comparing" in words or "other state" in words:
+        return False
+    if (absent or "blind" in words) and "proven" not in words and (log_end is None or log_end > end):
         return False
     return 2 * (words.count("passed") + words.count("proven")) >= count

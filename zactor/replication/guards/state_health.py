@@ -47,6 +47,7 @@ class MachineHealth:
         self._difference: Difference | None = None  # as last logged
         self._recalled: Difference | None = None
         self._of_results: Difference | None = None  # no digest clears this; a restart applies the entry again
+        self._is_unproven_for_long = False
 
     def recall(self, difference: Difference | None) -> None:
         """Take a stored verdict, which holds until a comparison gives another."""
@@ -54,8 +55,9 @@ class MachineHealth:
         self._digests.comparison.difference = difference
         self._take_verdict()
 
-    def set_unproven(self, because: str) -> None:
-        """Distrust the state of new code for this reason, or with "" no longer."""
+    def set_unproven(self, because: str, *, is_warning: bool = False) -> None:
+        """Distrust the state of new code for this reason, or with "" no longer. A short wait is no warning."""
+        self._is_unproven_for_long = is_warning
         self._guard.unproven = because
         self._take_verdict()
 
@@ -131,7 +133,7 @@ class MachineHealth:
         """Return the early warnings about the machine."""
         if self._guard.halt is not None:
             return {"machine_halted": self._bug_log.warning}
-        found = {} if self._difference is None else {"state_differs": self.trouble}
+        found = {"state_differs": self.trouble} if self._difference or self._is_unproven_for_long else {}
         if self._guard.bugs:
             found["machine_failed"] = "; ".join(map(str, self._guard.bugs.values()))
         if self._digests.too_slow:

@@ -12,14 +12,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
 
 from zactor.errors import DiskFull, Failure, Unhandled
-from zactor.message import UNDECODABLE, Message, decoder, encode
-from zactor.replication.clients.admin import AWAY_S
+from zactor.message import UNDECODABLE, Message, Ref, decoder, encode
 from zactor.replication.guards.digests import Digests
 from zactor.replication.guards.machine_guard import MachineBug, Seal
 from zactor.replication.guards.proofs import Testify, Testimony, Word, is_proven, refutation
@@ -35,25 +34,16 @@ if TYPE_CHECKING:
 
 APPLIED_BY = "applied-by"
 
-PATIENCE_NS = 5 * 10**9
-"""The time for which unproven code waits for all replicas. They may be starting, too."""
+WARN_NS = 5 * 10**9
+"""The time after which code that waits for absent or crashed replicas is a warning."""
 
 ASK_AGAIN_S = 0.1
 
-
-class Applied(msgspec.Struct, frozen=True, array_like=True):
-    """The content of the file: the code's `source` mark, and its `results`. This is a stored format.
-
-    If the peer `has_stopped`, it has applied nothing after these results, and `seal` is of the state there. The codes
-    with the marks `checked` are those of a deploy. The seal holds for them only if the deploy `keeps_form`.
-    """
-
-    source: int
-    results: EntryResults = msgspec.field(default_factory=EntryResults)
-    has_stopped: bool = False
-    seal: Seal | None = None
-    checked: tuple[int, ...] = ()
-    keeps_form: bool = False
+_WAY_ON = (
+    "go back to the former code, as by `zactor up --back`, and then deploy with `zactor up --code`. If the former "
+    "code is gone, or hangs or crashes in a command, let the new code apply the log anew: remove the file "
+    f"`{APPLIED_BY}` from each peer's state folder, and restart the peers"
+)
 
 
 class CodeIsChecked(Message[None]):
@@ -70,6 +60,19 @@ class ProveCode(Message[None]):
     """A timer message: find out whether this peer's code may take the log over, and write that down."""
 
 
+class Applied(msgspec.Struct, frozen=True, array_like=True):
+    """The content of the file, which is a stored format. `source` marks the code, and is 0 for code that was wrong.
+
+    Only an orderly stop writes the `results`, the `seal` of the state after them, and the fields of a `CodeIsChecked`.
+    """
+
+    source: int
+    results: EntryResults | None = None
+    seal: Seal | None = None
+    checked: int = 0
+    keeps_form: bool = False
+
+
 @dataclass(eq=False, repr=False)
 class Witness:
     """Reads and writes the file for one member. Call `read` before a member with a log takes part, and then `begin`."""
@@ -79,10 +82,11 @@ class Witness:
     _digests: Digests
     _health: MachineHealth
 
+    announced: CodeIsChecked | None = None
+    """The last deploy that has begun."""
     _found: Applied | None = None
     _word: Word = "proven"
-    _announced: CodeIsChecked | None = None
-    _has_caught_up: bool = False
+    _log_end: int | None = None  # the end of the results, if any, when the member had caught up
 
     # --- at the start
     async def read(self) -> None:
@@ -94,22 +98,29 @@ class Witness:
         found = self._found
         if found is not None and found.source != self._digests.source:
             self._health.set_unproven("its changed code is not yet known to apply the log as the former code did")
-            self._word = "comparing" if found.has_stopped or self._is_checked else "blind"
-            self._service.call_at(found.results.end - 1, self._compare)
+            self._word = "blind" if found.results is None else "comparing"
+            self._service.call_at(self._former.end - 1, self._compare)
+
+    @property
+    def _former(self) -> EntryResults:
+        """The results that the last stop has written down."""
+        return (self._found and self._found.results) or EntryResults()
 
     @property
     def _is_checked(self) -> bool:
-        marks = {self._digests.source, self._digests.code}
-        return self._found is not None and not marks.isdisjoint(self._found.checked)
+        return self._found is not None and self._found.checked == self._digests.source
 
     def _compare(self, index: int) -> None:
         """Compare the state, which is at `index`, with the former one. A loaded snapshot needs no comparison."""
         found = self._found
-        if found is not None and self._word == "comparing":
-            is_built = bool(self._service.results.checksums) and index == found.results.end - 1
-            has_same_form = found.keeps_form or not self._is_checked
-            seal = self._digests.seal(is_asked_for=True) if found.seal and is_built and has_same_form else None
-            self._word = "other state" if seal and found.seal and not seal.is_of_same_state(found.seal) else "passed"
+        if found is None or self._word != "comparing":
+            return
+        self._word = "passed"
+        is_built = bool(self._service.results.checksums) and index == self._former.end - 1
+        if found.seal and is_built and (found.keeps_form or not self._is_checked):
+            seal = self._digests.seal(is_asked_for=True)
+            if seal is None or not seal.is_of_same_state(found.seal):
+                self._word = "other state"
 
     async def begin(self) -> None:
         """Take the log over, or begin to prove the code."""
@@ -122,115 +133,112 @@ class Witness:
         """Wait until the code is proven, and write that down. Or halt the machine."""
         member = self._member
         service = self._service
-        until_ns = member.now_ns() + PATIENCE_NS
-        while self._found is not None and self._word != "proven":
+        warn_ns = member.now_ns() + WARN_NS
+        others = [] if self._is_checked or not member.has_group else self._other_replicas()
+        while member.has_group and self._word != "proven":
             index = service.applied_index
             applied = service.applied
-            heard, absent = ([], 0) if self._is_checked else await self._hear(self._found.results.end, applied)
+            heard = await self._hear(others, applied)
             if service.sessions.guard.halt is not None or member.sessions is not service.sessions:
                 return  # the second: the log was given up meanwhile
+            absent = len(others) - len(heard)
             digest = self._digest_at(applied) if any(each.digest for each in heard) else 0
-            own = Testimony(self._word, results=self._found.results, index=index, digest=digest)
+            own = Testimony(self._word, results=self._former, index=index, digest=digest)
             if finding := refutation(own, service.results, heard, absent):
-                self._halt(finding)
+                bug = MachineBug(service.machine, "apply", finding)
+                bug.way_on = _WAY_ON
+                service.bug_log.on_halt_at(service.sessions.guard.halt_for(bug), "the start of changed code")
                 return
-            if is_proven(own, heard, absent) and (not absent or member.now_ns() > until_ns):
+            if is_proven(own, self._log_end, heard, absent):
                 break
+            if member.now_ns() > warn_ns and (absent or any(each.word == "blind" for each in (own, *heard))):
+                lack = "its changed code cannot be proven, since a replica is away or has crashed"
+                self._health.set_unproven(f"{lack}; start all replicas, or {_WAY_ON}", is_warning=True)
             await member.sleep(ASK_AGAIN_S)
-        await self._write(Applied(self._digests.source))
-        self._word = "proven"
-        self._health.set_unproven("")
+        if member.sessions is service.sessions:
+            await self._write(Applied(self._digests.source))
+            self._word = "proven"
+            self._health.set_unproven("")
 
-    async def _hear(self, first: int, applied: int) -> tuple[list[Testimony], int]:
-        """Return the answers of the other replicas, and the number of those that gave none."""
-        question = Testify(source=self._digests.source, first=first, applied=applied)
-        asked = [self._member.ask(ref, question, timeout_s=AWAY_S) for ref in getattr(self._member, "peers", ())]
+    def _other_replicas(self) -> list[Ref[Any]]:
+        """Return the replicas that may have applied the log. A node that has not joined the group yet has not."""
+        member = self._member
+        members = member.regrouping.members
+        return [ref for ref in getattr(member, "peers", ()) if ref.name in members or not member.may_accept(ref.name)]
+
+    async def _hear(self, others: list[Ref[Any]], applied: int) -> list[Testimony]:
+        question = Testify(source=self._digests.source, first=self._former.end, applied=applied)
+        timeout_s = self._member.election_timeout / 1e9
         heard = []
-        for answer in asked:
+        for answer in [self._member.ask(ref, question, timeout_s=timeout_s) for ref in others]:
             try:
                 heard.append(await answer)
             except Unhandled:  # an earlier release
-                heard.append(Testimony("proven"))
+                heard.append(Testimony("proven", vouches=True))
             except Failure:
                 continue
-        return heard, len(asked) - len(heard)
+        return [each for each in heard if each is not None]
 
     def _digest_at(self, applied: int) -> int:
         """Return the digest of a typed machine after `applied` commands, or 0. Other digests may be unstable."""
         is_there = isinstance(self._service.machine, Adapter) and applied == self._service.applied
         return self._digests.for_status() if is_there else 0
 
-    def _halt(self, finding: str) -> None:
-        guard = self._service.sessions.guard
-        bug = MachineBug(guard.machine, "apply", finding)
-        bug.way_on = (
-            "go back to the former code, as by `zactor up --back`, and then deploy with `zactor up --code`. If the "
-            "former code is gone, or hangs or crashes in a command, let the new code apply the log anew: remove the "
-            f"file `{APPLIED_BY}` from each peer's state folder, and restart the peers"
-        )
-        self._service.bug_log.on_halt_at(guard.halt_for(bug), "the start of changed code")
-
     def testimony(self, question: Testify) -> Testimony:
         """Answer a peer whose code is unproven."""
         word = self._word
-        is_same = question.source == self._digests.source
-        if not self._member.has_group:
-            word = "blind"
-        elif word not in ("proven", "blind") and not is_same:
-            word = "passed"  # only its former results count
-        elif word != "proven" and is_same and self._service.sessions.guard.halt is not None:
+        results = self._former.since(question.first)
+        if question.source != self._digests.source:
+            awaits_it = self.announced is not None and self.announced.source == question.source
+            if word in ("proven", "blind"):
+                return Testimony(word, awaits_it and word == "proven", results)
+            return Testimony("passed", awaits_it and word == "failed", results)  # only its former results count
+        if word != "proven" and self._service.sessions.guard.halt is not None:
             word = "failed"
-        runs_it = word == "proven" or (word != "failed" and self._is_checked)
-        awaits_it = word == "proven" and self._announced is not None and self._announced.source == question.source
-        results = self._found.results.since(question.first) if self._found else EntryResults()
-        if not is_same or not self._member.has_group:
-            return Testimony(word, awaits_it, results)
-        return Testimony(word, runs_it, results, self._service.applied_index, self._digest_at(question.applied))
+        elif word == "passed" and self._is_checked:
+            word = "comparing"  # it is about to vouch
+        digest = self._digest_at(question.applied)
+        return Testimony(word, word == "proven", results, self._service.applied_index, digest)
 
-    # --- before other code comes
+    # --- while the code runs
     def on_caught_up(self) -> None:
         """Note that the member has applied all that its group had committed."""
-        self._has_caught_up = True
+        if self._log_end is None:
+            results = self._service.results
+            self._log_end = results.end if results.checksums else 0
 
     @property
     def is_behind(self) -> bool:
-        """Whether the member may have applied entries before its start that it is still going to apply again."""
+        """Whether entries may have been applied before the start that the member is still going to apply."""
         found = self._found
-        if found is None or self._has_caught_up or self._service.sessions.guard.halt is not None:
+        if found is None or self._log_end is not None or self._service.sessions.guard.halt is not None:
             return False
-        return not found.has_stopped or self._is_before(found)
-
-    def _is_before(self, applied: Applied) -> bool:
-        return self._service.applied_index < applied.results.end - 1
-
-    async def on_checked(self, announced: CodeIsChecked) -> None:
-        """Write the results down now, so that the deploy goes on even if the stop ends in a kill."""
-        self._announced = announced
-        if self._digests.source and self._word == "proven" and not self.is_behind:
-            await self._write(Applied(self._digests.source, self._results, checked=(announced.source,)))
-
-    async def on_stop(self, *, is_sealed: bool) -> None:
-        """Write down what this code has made of the log. Without a deploy, that of other peers counts as checked."""
-        found = self._found
-        if self._word != "proven":
-            return
-        if found is not None and found.has_stopped and self._is_before(found) and not self._has_caught_up:
-            await self._write(replace(found, source=self._digests.source))
-        elif not self.is_behind:
-            seal = self._digests.seal(is_asked_for=True) if is_sealed and not self._health.state else None
-            applied = Applied(self._digests.source, self._results, has_stopped=True, seal=seal)
-            if self._announced is None:
-                applied = replace(
-                    applied, checked=tuple(each.code for each in self._digests.comparison.others.values())
-                )
-            else:
-                applied = replace(applied, checked=(self._announced.source,), keeps_form=self._announced.keeps_form)
-            await self._write(applied)
+        return found.results is None or self._word != "proven" or self._is_before_former
 
     @property
-    def _results(self) -> EntryResults:
-        """A state that differs is no measure for other code."""
-        return EntryResults() if self._service.sessions.guard.distrust else self._service.results
+    def _is_before_former(self) -> bool:
+        return self._service.applied_index < self._former.end - 1
+
+    async def on_other_result(self) -> None:
+        """Write down that this code has answered differently than the leader's, so that no start takes it as proven."""
+        if self._digests.source and self._word == "proven":
+            self._word = "failed"
+            await self._write(Applied(0))
+
+    async def on_stop(self) -> None:
+        """Write down what this code has made of the log. A state that differs is no measure for other code."""
+        service = self._service
+        if self._word != "proven":
+            return
+        if self._found is not None and self._log_end is None and self._is_before_former:
+            await self._write(replace(self._found, source=self._digests.source))
+        elif not self.is_behind:
+            announced = self.announced or CodeIsChecked(source=0)
+            results = EntryResults() if service.sessions.guard.distrust else service.results
+            # The seal of a typed machine would cover only a part. Its peers compare whole digests instead.
+            is_sealed = bool(results.checksums) and not isinstance(service.machine, Adapter)
+            seal = self._digests.seal(is_asked_for=True) if is_sealed else None
+            await self._write(Applied(self._digests.source, results, seal, announced.source, announced.keeps_form))
 
     async def _write(self, applied: Applied) -> None:
         disk = self._member.disk

@@ -195,6 +195,7 @@ class RestartReadiness:
         self._uncompared = min(own.end, theirs.end)
         if (index := own.first_difference(theirs)) is not None:
             self._machine_health.on_other_result(index, leader.name)
+            await self._witness.on_other_result()
 
     def results_for(self, question: ReadResults) -> EntryResults:
         """Answer a follower. Peers with the same code compare digests instead, and a majority decides."""
