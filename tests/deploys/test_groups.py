@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.deploys.project import Project, project_with, until
-from zactor import AsyncClient, SessionClient
+from zactor import AsyncClient, Failure, SessionClient
 
 pytestmark = [pytest.mark.live, pytest.mark.extra]
 
@@ -273,15 +273,21 @@ def test_a_restored_group_takes_edited_code_only_after_the_former_code(kind: str
         assert project.ask("meter add amount=1") == 2
 
 
-def test_a_group_that_is_down_takes_more_replicas_together_with_an_edit() -> None:
-    with running("alone") as project:
+@pytest.mark.parametrize(("kind", "replicas"), [("alone", "replicas: 1"), ("roles", "replicas: 2")])
+def test_new_replicas_of_a_group_that_was_down_take_only_an_edit_that_does_the_same(kind: str, replicas: str) -> None:
+    with running(kind) as project:
         submit(project, b"3")
         project.zactor("down")
-        project.edit("meter.py", "first", "second")
-        project.edit("topology.yaml", "replicas: 1", "replicas: 3")
+        project.edit("meter.py", "+= int", "-= int")
+        project.edit("topology.yaml", replicas, "replicas: 5")
 
         project.zactor("up -d")
+        with pytest.raises(Failure):
+            submit(project, give_up_s=8)
 
+        project.zactor("down")
+        project.edit("meter.py", "-= int", "+= int", "first", "second")
+        project.zactor("up -d")
         assert submit(project, b"1") == b"second 4"
 
 

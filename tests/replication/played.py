@@ -13,6 +13,7 @@ from nodes.raft.actor import RaftPeer
 from nodes.raft.members import Members
 from tests.replication.machines import Tally
 from zactor import Actor, Message, Ref, Refused, on
+from zactor.replication.guards import proofs
 from zactor.replication.guards.comparing import DigestReport
 from zactor.replication.log.saving import Full
 from zactor.replication.members.identity import PeerIdentity
@@ -60,6 +61,10 @@ class PlayedPeer(Actor):
     @on
     def read_index(self, message: raft.ReadIndex) -> int:
         raise NotLeader("it does not lead", "")
+
+    @on
+    def testify(self, message: proofs.Testify) -> proofs.Testimony:
+        return proofs.Testimony("proven", vouches=True)
 
     @on
     def has_jumped(self, message: HasJumped) -> bool:

@@ -19,8 +19,11 @@ from zactor.message import Message
 from zactor.replication.guards.results import EntryResults
 from zactor.replication.messages import Number
 
-Word: TypeAlias = Literal["comparing", "passed", "other state", "failed", "blind", "proven"]
-"""How far a peer has come with its code. `passed` and `other state` are the findings of its own comparison."""
+Word: TypeAlias = Literal["new", "comparing", "passed", "other state", "failed", "blind", "proven"]
+"""How far a peer has come with its code. `passed` and `other state` are the findings of its own comparison.
+
+A `new` peer has an empty folder. It does not count, and joins only beside proven code.
+"""
 
 
 class Testimony(msgspec.Struct, frozen=True):
@@ -37,8 +40,8 @@ class Testimony(msgspec.Struct, frozen=True):
     digest: int = 0
 
 
-class Testify(Message[Testimony | None]):
-    """Asks a peer about the code with the mark `source`. A peer without a group answers None.
+class Testify(Message[Testimony]):
+    """Asks a peer about the code with the mark `source`.
 
     The asker wants the former results from the index `first` on, and the digest after `applied` commands.
     """
@@ -54,7 +57,7 @@ def refutation(own: Testimony, results: EntryResults, heard: Sequence[Testimony]
         if (index := results.first_difference(each.results)) is not None:
             return f"gives other answers to entry {index} than the former code did"
     words = [each.word for each in (own, *heard)]
-    count = len(words) + absent
+    count = len(words) - words.count("new") + absent
     may_vouch = absent + sum(each.vouches or each.word == "comparing" for each in heard)
     is_unvouched = own.word == "other state" and 2 * may_vouch < count
     if is_unvouched or (own.digest and any(each.digest not in (0, own.digest) for each in heard)):
@@ -73,13 +76,14 @@ def is_proven(own: Testimony, log_end: int | None, heard: Sequence[Testimony], a
     """
     everybody = (own, *heard)
     words = [each.word for each in everybody]
-    count = len(words) + absent
+    count = len(words) - words.count("new") + absent
     if own.word in ("blind", "other state"):
         return 2 * sum(each.vouches for each in heard) >= count
     end = max(each.results.end for each in everybody)
     is_late = any(each.word != "proven" and each.index is not None and each.index < end - 1 for each in everybody)
     if is_late or "comparing" in words or "other state" in words:
         return False
-    if (absent or "blind" in words) and "proven" not in words and (log_end is None or log_end > end):
+    has_gaps = absent or "blind" in words or "new" in words
+    if has_gaps and "proven" not in words and (log_end is None or log_end > end):
         return False
     return 2 * (words.count("passed") + words.count("proven")) >= count

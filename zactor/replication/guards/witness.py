@@ -151,7 +151,7 @@ class Witness:
                 return
             if is_proven(own, self._log_end, heard, absent):
                 break
-            if member.now_ns() > warn_ns and (absent or any(each.word == "blind" for each in (own, *heard))):
+            if member.now_ns() > warn_ns and (absent or any(each.word in ("blind", "new") for each in (own, *heard))):
                 lack = "its changed code cannot be proven, since a replica is away or has crashed"
                 self._health.set_unproven(f"{lack}; start all replicas, or {_WAY_ON}", is_warning=True)
             await member.sleep(ASK_AGAIN_S)
@@ -177,7 +177,13 @@ class Witness:
                 heard.append(Testimony("proven", vouches=True))
             except Failure:
                 continue
-        return [each for each in heard if each is not None]
+        return heard
+
+    async def may_join(self) -> bool:
+        """With an empty folder: return whether a replica runs proven code, or else none has ever applied the log."""
+        others = list(getattr(self._member, "peers", ())) if self._digests.source else []
+        words = [each.word for each in await self._hear(others, 0)]
+        return "proven" in words or words == ["new"] * len(others)
 
     def _digest_at(self, applied: int) -> int:
         """Return the digest of a typed machine after `applied` commands, or 0. Other digests may be unstable."""
@@ -186,6 +192,8 @@ class Witness:
 
     def testimony(self, question: Testify) -> Testimony:
         """Answer a peer whose code is unproven."""
+        if not self._member.has_group:
+            return Testimony("new")
         word = self._word
         results = self._former.since(question.first)
         if question.source != self._digests.source:

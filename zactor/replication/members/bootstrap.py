@@ -551,7 +551,9 @@ class Founding(Generic[A, R]):
         if had_other_folder and not joined.has_empty_log:
             self.is_lost = True
         self._note(())
-        await self.meet(heard)
+        has_log = any(peer is not None and peer.genesis and not peer.has_empty_log for peer in heard.values())
+        if not has_log or await self._parts.witness.may_join():
+            await self.meet(heard)
 
     async def _form_group(self, heard: Heard) -> None:
         if self._found is None and are_void(self.known.founders, heard):
