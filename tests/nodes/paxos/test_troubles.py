@@ -11,6 +11,7 @@ from nodes.paxos.admin import why_nobody_leads
 from nodes.paxos.messages import Status
 from zactor.cli.group_commands import report_troubles
 from zactor.errors import Failure
+from zactor.kernel.queries.inspection import early_warnings
 from zactor.testing.faults import Simulated
 
 ACCEPTORS = ["acceptor/0", "acceptor/1", "acceptor/2"]
@@ -37,6 +38,7 @@ def test_without_proposers_nobody_blames_the_acceptors(stage: Simulated) -> None
 
     assert why_nobody_leads(found, PROPOSERS, ACCEPTORS) == "no proposer answers; start one of kv/0, kv/1"
     assert "no proposer asks it for a promise" in dict(found)["acceptor/0"].trouble
+    assert "no proposer asks it for a promise" in early_warnings(stage.actor("acceptor/0")._cell)["no_leader"]
     assert "no proposer among kv/0, kv/1" in dict(found)["reader"].trouble
 
 

@@ -33,6 +33,7 @@ class GroupHealth:
     _lags: Callable[[], dict[str, int]]
 
     _is_leaderless: bool = False
+    _lack_of_candidates: str = ""  # noted at each look, since `status` and `early_warnings` cannot read the clock
     _led_ns: int = 0  # when the group was last seen to have a leader
 
     def look(self, now_ns: int) -> None:
@@ -61,6 +62,7 @@ class GroupHealth:
         # Neither a rest nor the time before this lineage counts as time without a leader.
         since_ns = max(self._led_ns, self._timer.rested_ns, self._lineage_guard.entered_ns)
         self._is_leaderless = now_ns - since_ns > SILENT_TIMEOUTS * self._member.election_timeout
+        self._lack_of_candidates = self._member.regrouping.lack_of_candidates() if self._is_leaderless else ""
 
     def _look_for_laggards(self, now_ns: int) -> None:
         """At the leader: note which of the peers that answer are behind. An absent peer has other warnings."""
@@ -89,8 +91,8 @@ class GroupHealth:
             return ""
         if self._member.saving.is_full:
             return "it has no leader, and its disk is full, so it can neither vote nor lead; free some space"
-        if because := self._member.regrouping.lack_of_candidates():
-            return f"it has no leader: {because}"
+        if self._lack_of_candidates:
+            return f"it has no leader: {self._lack_of_candidates}"
         voters = self._member.regrouping.voters
         missing = ", ".join(sorted(voters - self._roster.nodes))
         if missing:
