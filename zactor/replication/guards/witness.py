@@ -41,7 +41,7 @@ ASK_AGAIN_S = 0.1
 
 _WAY_ON = (
     "go back to the former code, as by `zactor up --back`, and then deploy with `zactor up --code`. If the former "
-    "code is gone, or hangs or crashes in a command, let the new code apply the log anew: remove the file "
+    "code is gone, or hangs or crashes in a command, let the new code apply the log unchecked: remove the file "
     f"`{APPLIED_BY}` from each peer's state folder, and restart the peers"
 )
 
