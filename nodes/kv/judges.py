@@ -322,10 +322,15 @@ def _check_watches(operations: Sequence[Operation]) -> None:
 def _check_places(operations: Sequence[Operation]) -> None:
     """Check that a watch goes on only from a place of this store. A timeline has no answers of a discarded store."""
     places: set[tuple[str, str, int]] = set()
+    # A timeline hides the answer of a `list` that a restore has overlapped. The watch after it may have any place.
+    hidden = (each for each in operations if each.call.function == "list" and each.outcome == "unknown")
+    after_hidden = {(each.client, each.call.key, each.ended_ns) for each in hidden}
     for each in _answered(operations, "list", "watch"):
-        if GOES_ON in each.call.arguments and (each.client, each.call.key, each.call.arguments[0]) not in places:
+        watcher = each.client, each.call.key
+        is_checked = GOES_ON in each.call.arguments and (*watcher, each.invoked_ns) not in after_hidden
+        if is_checked and (*watcher, each.call.arguments[0]) not in places:
             raise Wrong("a watch was resumed from a revision that this store never returned to the client", each)
-        places.add((each.client, each.call.key, revision_of(each) + 1))  # the next watch begins after this answer
+        places.add((*watcher, revision_of(each) + 1))  # the next watch begins after this answer
 
 
 def _check_beginnings(operations: Sequence[Operation], own: Mapping[tuple[str, str], list[Operation]]) -> None:

@@ -184,6 +184,18 @@ PUT = ("put", ("a", "1"), [5])
 SHOWN = [5, [[5, "a", "1"]]]
 
 
+@pytest.mark.parametrize(("pause_ns", "word"), [(0, "ok"), (1, "violation")])
+def test_only_the_watch_right_after_a_list_whose_answer_is_hidden_may_have_any_place(pause_ns: int, word: str) -> None:
+    now_ns = 0
+    history = History(lambda: now_ns)
+    history.unknown(history.invoke("ann", "list", key="0"))
+    now_ns += pause_ns
+    for function, arguments, result in (PUT, ("watch", (5, GOES_ON), SHOWN)):
+        history.complete(history.invoke("ann", function, *arguments, key="0"), result)
+
+    assert judge_watches(history.operations()).word == word
+
+
 @pytest.mark.parametrize(
     ("calls", "said"),
     [
