@@ -316,7 +316,9 @@ def test_a_deploy_gives_the_state_of_a_stopped_peer_another_form() -> None:
         project.zactor("up --code")
         project.zactor("start meter/2", None)
 
-        until(lambda: "WARNING" not in project.zactor("ps", None).out)
+        assert submit(project, b"1") == b"first 4"
+        project.zactor("raft transfer meter/2")  # a halted peer would not lead
+        assert submit(project, b"1") == b"first 5"
 
 
 @pytest.mark.parametrize("kind", ["alone", "hosts"])

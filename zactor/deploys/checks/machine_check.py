@@ -212,8 +212,10 @@ def _replay(sessions: Sessions, state: LentState) -> EntryResults:
 
 def _keeps_form(marks: set[int], state: LentState) -> bool:
     """Return whether the new code's `marks` of the present state are those of the running code."""
-    seal = decode_sessions(iter(state.present))[2].seal if state.present else None
-    return seal is not None and {seal.digest, seal.fingerprint} - {None} <= marks
+    if not state.present:
+        return False
+    _, _, rest = decode_sessions(iter(state.present))
+    return rest.seal is not None and rest.seal.digest in marks and rest.seal.fingerprint in (None, *marks)
 
 
 def _marks_of(sessions: Sessions) -> set[int]:

@@ -57,8 +57,8 @@ def refutation(own: Testimony, results: EntryResults, heard: Sequence[Testimony]
         if (index := results.first_difference(each.results)) is not None:
             return f"gives other answers to entry {index} than the former code did"
     words = [each.word for each in (own, *heard)]
-    count = len(words) - words.count("new") + absent
-    may_vouch = absent + sum(each.vouches or each.word == "comparing" for each in heard)
+    count = _count_replicas(words, absent)
+    may_vouch = absent + len([each for each in heard if each.vouches or each.word == "comparing"])
     is_unvouched = own.word == "other state" and 2 * may_vouch < count
     if is_unvouched or (own.digest and any(each.digest not in (0, own.digest) for each in heard)):
         return "reaches another state from the log than the former code did"
@@ -76,9 +76,9 @@ def is_proven(own: Testimony, log_end: int | None, heard: Sequence[Testimony], a
     """
     everybody = (own, *heard)
     words = [each.word for each in everybody]
-    count = len(words) - words.count("new") + absent
+    count = _count_replicas(words, absent)
     if own.word in ("blind", "other state"):
-        return 2 * sum(each.vouches for each in heard) >= count
+        return 2 * len([each for each in heard if each.vouches]) >= count
     end = max(each.results.end for each in everybody)
     is_late = any(each.word != "proven" and each.index is not None and each.index < end - 1 for each in everybody)
     if is_late or "comparing" in words or "other state" in words:
@@ -87,3 +87,8 @@ def is_proven(own: Testimony, log_end: int | None, heard: Sequence[Testimony], a
     if has_gaps and "proven" not in words and (log_end is None or log_end > end):
         return False
     return 2 * (words.count("passed") + words.count("proven")) >= count
+
+
+def _count_replicas(words: list[Word], absent: int) -> int:
+    """Return the number of replicas that may have applied the log."""
+    return len(words) - words.count("new") + absent

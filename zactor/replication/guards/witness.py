@@ -139,8 +139,9 @@ class Witness:
             index = service.applied_index
             applied = service.applied
             heard = await self._hear(others, applied)
-            if service.sessions.guard.halt is not None or member.sessions is not service.sessions:
-                return  # the second: the log was given up meanwhile
+            is_log_given_up = member.sessions is not service.sessions
+            if is_log_given_up or service.sessions.guard.halt is not None:
+                return
             absent = len(others) - len(heard)
             digest = self._digest_at(applied) if any(each.digest for each in heard) else 0
             own = Testimony(self._word, results=self._former, index=index, digest=digest)
@@ -180,7 +181,7 @@ class Witness:
         return heard
 
     async def may_join(self) -> bool:
-        """With an empty folder: return whether a replica runs proven code, or else none has ever applied the log."""
+        """Return whether this empty peer may join: another replica runs proven code, or all of them are empty."""
         others = list(getattr(self._member, "peers", ())) if self._digests.source else []
         words = [each.word for each in await self._hear(others, 0)]
         return "proven" in words or words == ["new"] * len(others)
